@@ -137,6 +137,38 @@ async fn all_nodes_lose_power_at_once_and_no_acked_message() -> Result<()> {
     Ok(())
 }
 
+/// A node that is killed between a write and its sync finds the write in the page cache, and vouches for it from then on.
+/// Syncs that lie until the kill make that moment last.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_nodes_find_after_a_kill_outlives_a_power_loss() -> Result<()> {
+    if !power_can_be_cut()? {
+        return Ok(());
+    }
+    let mut arena = Arena::open(plan("power-after-kill", 30, true).with_lies()).await?;
+    arena.topic(TOPIC, PARTITIONS, Retention::default()).await?;
+    let ids = arena.cluster.ids();
+    arena.faults.begin_lying(&ids)?;
+    let workload = arena.workload(TOPIC, PARTITIONS, &Spec::default());
+    workload.tally().await_acks(200, CATCH_UP).await?;
+    for id in &ids {
+        arena.faults.kill(*id)?;
+    }
+    arena.faults.end_lying(&ids)?;
+    for id in &ids {
+        arena.faults.restart("kill", *id).await?;
+    }
+    look_at_all(&arena, &workload, &mut BTreeMap::new()).await?;
+
+    let since = Instant::now();
+    fell(&arena, &ids, true).await?;
+    look_at_all(&arena, &workload, &mut BTreeMap::new()).await?;
+    arena.recovered(&workload, since).await?;
+    let judged = arena.conclude(workload, &large_run()).await?;
+    arena.expect_pass(&judged)?;
+    arena.finish();
+    Ok(())
+}
+
 /// Writes overlap where a disk can't keep up: large messages beside the small ones that are judged see to that.
 #[tokio::test(flavor = "multi_thread")]
 async fn busy_disks_lose_power_at_once_and_no_acked_message() -> Result<()> {

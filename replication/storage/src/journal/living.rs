@@ -87,6 +87,13 @@ impl Living {
         self.files.values().flat_map(|held| held.spans.keys().copied()).collect()
     }
 
+    /// Ranges of keys outside of which nothing in a file is alive.
+    pub fn ranges(&self, file: u64) -> Vec<Range> {
+        let spans = self.files.get(&file).map(|held| held.spans.values()).into_iter().flatten();
+        let behind = |key: u128| [&key.to_be_bytes()[..], &[0]].concat();
+        spans.map(|span| Range { from: span.first.to_be_bytes().to_vec(), to: behind(span.last) }).collect()
+    }
+
     /// Everything in the range was deleted.
     pub fn delete(&mut self, range: &Range) {
         let (from, to) = (bound(&range.from), bound(&range.to));

@@ -7,6 +7,7 @@
 //! This room knows files and nothing of tables. Its format is in `record.rs`. The idea of values beside the keys is
 //! that of WiscKey (Lu et al., FAST 2016); a log that is the store is older.
 
+mod contents;
 mod files;
 mod living;
 mod record;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+pub use contents::Contents;
 pub use files::{Files, View};
 pub use living::Living;
 pub use record::{ELSEWHERE, PLACE_BYTES, Place};
@@ -31,7 +33,7 @@ pub(crate) use witness::Witness;
 
 use crate::engine::EngineError;
 use record::{HEAD_BYTES, Head, ITEM_BYTES, Item, KEY_BYTES};
-use recovery::{Reading, Replay};
+use recovery::Replay;
 
 pub use syncing::Syncing;
 
@@ -148,7 +150,8 @@ impl Journal {
             .iter()
             .filter(|number| **number < stored.file && !known(number))
             .for_each(|n| files.remove(*n));
-        let last = Replay { files: &files, stored, witnessed: witness.synced() }.run(&mut living, apply)?;
+        let replay = Replay { files: &files, stored, witnessed: witness.synced(), syncs: options.sync };
+        let last = replay.run(&mut living, apply)?;
         let ended = numbers.iter().copied().filter(|number| *number >= stored.file).collect();
         let number = numbers.last().copied().unwrap_or(0).max(stored.file) + 1;
         let file = Arc::new(files.create(number).map_err(io_error)?);
@@ -291,29 +294,6 @@ impl Journal {
         self.syncing.moved(&self.file, self.last);
         Ok(())
     }
-}
-
-/// Where every value of a complete file lies, record by record, with its key.
-pub fn values_of(
-    files: &Files,
-    file: u64,
-) -> io::Result<impl Iterator<Item = Vec<([u8; KEY_BYTES], Place)>>> {
-    let (view, ()) = files.view(|| ());
-    let reading = Reading::open(files, &view, file)?;
-    let mut at = 0;
-    Ok(std::iter::from_fn(move || {
-        // As long as somebody looks at it, the file does not become another one.
-        let _held = &view;
-        let record = reading.record(at)?;
-        let mut value_at = at + record.head.values_at();
-        at += record.head.record_bytes();
-        let place = |item: Item| {
-            let place = Place { file, at: value_at, bytes: item.bytes, crc: item.crc };
-            value_at += u64::from(item.bytes);
-            (item.key, place)
-        };
-        Some(record.items.into_iter().map(place).collect())
-    }))
 }
 
 fn write_all(mut file: &File, at: u64, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {

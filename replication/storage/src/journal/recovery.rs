@@ -9,10 +9,10 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-use super::Position;
 use super::files::{Files, View};
 use super::living::Living;
 use super::record::{BLOCK_BYTES, HEAD_BYTES, Head, Item};
+use super::{Position, io_error};
 use crate::engine::EngineError;
 
 /// One file while it is read.
@@ -56,6 +56,9 @@ impl Reading {
     }
 
     fn part(&self, at: u64, bytes: usize) -> Option<Vec<u8>> {
+        if at + bytes as u64 > self.bytes {
+            return None;
+        }
         let mut part = vec![0; bytes];
         self.file.read_exact_at(&mut part, at).ok().map(|()| part)
     }
@@ -91,11 +94,13 @@ pub(super) struct Replay<'a> {
     pub(super) stored: Position,
     /// Through which record the witness saw the disk sync.
     pub(super) witnessed: u64,
+    /// Whether anything is synced at all.
+    pub(super) syncs: bool,
 }
 
 impl Replay<'_> {
     /// Gives the rows of every record that the tables lack to `apply`, in order, and tells `living` what the files
-    /// hold. Returns the last record.
+    /// hold. Returns the last record; all of them are on the disk then.
     pub(super) fn run(
         &self,
         living: &mut Living,
@@ -108,7 +113,12 @@ impl Replay<'_> {
             .iter()
             .map(|number| Reading::open(self.files, &view, *number))
             .collect::<io::Result<_>>()
-            .map_err(|error| EngineError::Io(error.to_string()))?;
+            .map_err(io_error)?;
+        // What a process wrote just before it was killed may be in the page cache alone. It reads like everything else,
+        // and from here on tables speak of it and Raft counts it towards quorums.
+        if self.syncs {
+            files.iter().try_for_each(|reading| reading.file.sync_data()).map_err(io_error)?;
+        }
         let mut next = match numbers.first() {
             Some(first) if *first == self.stored.file => self.stored.file_began,
             // It went when all of it was in the tables and nothing in it was alive.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::store::{Moving, Store};
 use crate::engine::EngineError;
-use crate::journal::{Files, View, values_of};
+use crate::journal::{Contents, Files, View};
 
 /// Living messages that are moved at once.
 const STEP_BYTES: usize = 1024 * 1024;
@@ -145,29 +145,45 @@ pub(super) fn work(store: &Store, stop: &AtomicBool) -> Result<(), EngineError> 
 }
 
 /// Writes what is alive in a file again, so that the file can go.
-fn empty(store: &Store, file: u64, stop: &AtomicBool) -> Result<(), EngineError> {
+pub(super) fn empty(store: &Store, file: u64, stop: &AtomicBool) -> Result<(), EngineError> {
+    // What no row speaks of counts as dead, and the last write to the file may not be in the tables yet.
+    store.settle()?;
     let files = store.files();
     let (view, ()) = files.view(|| ());
-    let records = values_of(files, file).map_err(|error| EngineError::Io(error.to_string()))?;
-    let mut moving = Vec::new();
-    for record in records {
-        for (key, place) in record {
-            if store.speaks_of(&key, &place)? {
-                moving.push(Moving { key, place });
-            }
-        }
-        let bytes: usize = moving.iter().map(|one| one.place.bytes as usize).sum();
-        if bytes >= STEP_BYTES && !step(store, &view, &mut moving)? {
-            return Ok(());
-        }
-        if stop.load(Ordering::Relaxed) {
-            return Ok(());
-        }
+    let mut contents =
+        Contents::of(files, &view, file).map_err(|error| EngineError::Io(error.to_string()))?;
+    let named = contents.by_ref().flatten().filter_map(|(key, place)| {
+        store.speaks_of(&key, &place).map(|alive| alive.then_some(Moving { key, place })).transpose()
+    });
+    if !move_all(store, &view, named, stop)? {
+        return Ok(());
     }
-    if step(store, &view, &mut moving)? {
+    if contents.reached_end(store.file_bytes) || move_all(store, &view, store.lying_in(file)?, stop)? {
         store.emptied(file);
     }
     Ok(())
+}
+
+/// Whether all of them lie elsewhere now.
+fn move_all(
+    store: &Store,
+    view: &View,
+    living: impl Iterator<Item = Result<Moving, EngineError>>,
+    stop: &AtomicBool,
+) -> Result<bool, EngineError> {
+    let (mut moving, mut bytes) = (Vec::new(), 0);
+    for one in living {
+        let one = one?;
+        bytes += one.place.bytes as usize;
+        moving.push(one);
+        if bytes >= STEP_BYTES {
+            if stop.load(Ordering::Relaxed) || !step(store, view, &mut moving)? {
+                return Ok(false);
+            }
+            bytes = 0;
+        }
+    }
+    step(store, view, &mut moving)
 }
 
 /// Whether everything could be read.

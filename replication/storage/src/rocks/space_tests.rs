@@ -1,6 +1,7 @@
 //! Space comes back under mixed retention, and nothing is written again where nothing was deleted.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
@@ -9,6 +10,7 @@ use meridian_model::GroupId;
 
 use super::*;
 use crate::engine::{Value, Write};
+use crate::journal::Contents;
 use crate::keys::{entry, log};
 
 const MIB: u64 = 1024 * 1024;
@@ -21,12 +23,22 @@ fn small(folder: &Path) -> RocksEngine {
     RocksEngine::open(folder, &options).expect("opens")
 }
 
-fn append(engine: &RocksEngine, group: u64, index: u64) {
+fn message(group: u64, index: u64) -> WriteSet {
     let body = Bytes::from(vec![group as u8; ENTRY_BYTES]);
     let head = entry::header(1, index, entry::EntryKind::Command, &body);
     let mut set = WriteSet::default();
     set.push(Write::Put(Family::Log, log::encode(GroupId(group), index), Value::Framed { head, body }));
-    engine.write(&[set], index.is_multiple_of(8)).expect("writes");
+    set
+}
+
+fn append(engine: &RocksEngine, group: u64, index: u64) {
+    engine.write(&[message(group, index)], index.is_multiple_of(8)).expect("writes");
+}
+
+/// The indexes of a group's log, each entry read whole.
+fn indexes(engine: &RocksEngine, group: u64) -> Vec<u64> {
+    let rows = engine.scan(Family::Log, &log::all(GroupId(group)), usize::MAX, usize::MAX).expect("reads");
+    rows.into_iter().map(|(_, value)| entry::decode(value).expect("an undamaged entry").index).collect()
 }
 
 /// Deletes what lies below `index`, as a purge does.
@@ -82,12 +94,7 @@ fn mixed_retention_gives_its_space_back() {
     assert!(worst <= 2.0, "{worst:.2} bytes on disk for each live one");
     for group in 0..GROUPS {
         let first = ENTRIES.saturating_sub(keeps(group));
-        let rows =
-            engine.scan(Family::Log, &log::all(GroupId(group)), usize::MAX, usize::MAX).expect("reads");
-        let found: Vec<u64> = rows
-            .into_iter()
-            .map(|(_, value)| entry::decode(value).expect("an undamaged entry").index)
-            .collect();
+        let found = indexes(&engine, group);
         assert!(found.iter().copied().eq(first..ENTRIES), "group {group}: {} entries", found.len());
     }
 }
@@ -110,4 +117,53 @@ fn what_was_not_deleted_is_not_written_again() {
     let written = 160 * GROUPS * ENTRY_BYTES as u64;
     let stored = engine.disk_bytes();
     assert!(stored < written + written / 4, "{stored} bytes for {written}");
+}
+
+/// Entries that fill the first file, and begin the second.
+const MORE_THAN_A_FILE: u64 = 130;
+
+fn give_first_file_back(engine: &RocksEngine) {
+    chores::empty(&engine.store, 1, &AtomicBool::new(false)).expect("empties");
+    engine.settle().expect("settles");
+    rest(engine);
+    assert!(!engine.store.files().numbers().contains(&1), "the file is still there");
+}
+
+/// LOG-1 on one node: the writer may complete a file before the syncer has given its last write to the tables.
+#[test]
+fn what_is_not_in_the_tables_yet_is_no_garbage() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let engine = small(folder.path());
+    (0..MORE_THAN_A_FILE).for_each(|index| engine.begin(&[message(1, index)], true).expect("begins"));
+    give_first_file_back(&engine);
+    assert!(indexes(&engine, 1).into_iter().eq(0..MORE_THAN_A_FILE));
+}
+
+/// LOG-1 on one node: readers need no heads of records, so a bit that flips in one costs no message.
+#[test]
+fn what_lies_behind_a_damaged_head_is_no_garbage() {
+    for halves in 0..=2 {
+        let folder = tempfile::tempdir().expect("a folder");
+        let engine = small(folder.path());
+        (0..MORE_THAN_A_FILE).for_each(|nth| append(&engine, nth % 2, nth / 2));
+        let files = engine.store.files();
+        let mut contents = Contents::of(files, &files.view(|| ()).0, 1).expect("opens");
+        let places: Vec<_> = contents.by_ref().flatten().map(|(_, place)| place).collect();
+        assert!(contents.reached_end(engine.store.file_bytes), "of a sound file the tables are not asked");
+        drop(contents);
+
+        // The first record, one in the middle, the last: its head ends where its value begins.
+        let at = places[(places.len() - 1) * halves / 2].at - 1;
+        let name = journal_files(folder.path()).pop_first().expect("a file");
+        let file =
+            std::fs::File::options().read(true).write(true).open(folder.path().join("journal").join(name));
+        let (file, mut byte) = (file.expect("opens"), [0]);
+        file.read_exact_at(&mut byte, at).expect("reads");
+        file.write_all_at(&[byte[0] ^ 1], at).expect("writes");
+
+        give_first_file_back(&engine);
+        for group in 0..2 {
+            assert!(indexes(&engine, group).into_iter().eq(0..MORE_THAN_A_FILE / 2), "byte {at}");
+        }
+    }
 }

@@ -58,7 +58,7 @@ pub(super) struct Store {
     /// Through which record the tables are on disk, and about how much of the journal came since.
     persisted: AtomicU64,
     unpersisted_bytes: AtomicU64,
-    file_bytes: u64,
+    pub(super) file_bytes: u64,
     /// Fields drop in order: this one tells whoever waits that the database above is closed.
     open: (Sender<Infallible>, Mutex<Option<Closed>>),
 }
@@ -346,6 +346,22 @@ impl Store {
     pub(super) fn speaks_of(&self, key: &[u8], place: &Place) -> Result<bool, EngineError> {
         let row = self.db.get_pinned_cf(self.family(Family::Log)?, key).map_err(engine_error)?;
         Ok(row.is_some_and(|row| *row == place.encode()))
+    }
+
+    /// The messages that lie in a file, as the tables say. Slow where old ones were moved beside new ones of their group:
+    /// every row between them is read.
+    pub(super) fn lying_in(
+        &self,
+        file: u64,
+    ) -> Result<impl Iterator<Item = Result<Moving, EngineError>>, EngineError> {
+        let log = self.family(Family::Log)?;
+        let ranges = self.living.lock().ranges(file).into_iter();
+        let rows = ranges.flat_map(move |range| self.db.iterator_cf_opt(log, bounded(&range), start(&range)));
+        let lying = move |(key, row): (Box<[u8]>, Box<[u8]>)| {
+            let place = Place::decode(&row).filter(|place| place.file == file)?;
+            Some(Moving { key: (*key).try_into().ok()?, place })
+        };
+        Ok(rows.filter_map(move |row| row.map(lying).map_err(engine_error).transpose()))
     }
 
     /// Writes messages to the end of the journal that lie elsewhere in it.
