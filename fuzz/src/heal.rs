@@ -41,3 +41,20 @@ pub(crate) fn entry(input: &[u8]) -> Vec<u8> {
     }
     bytes
 }
+
+/// A file of the journal in which the head at each block has the checksum of what it covers.
+pub(crate) fn journal(file: &[u8]) -> Vec<u8> {
+    const BLOCK_BYTES: usize = 4_096;
+    const HEAD_BYTES: usize = 48;
+    const ITEM_BYTES: usize = 24;
+    const VALUES_AT: usize = 32;
+    let mut file = file.to_vec();
+    for block in file.chunks_mut(BLOCK_BYTES) {
+        let Some(values) = block.get(VALUES_AT..).and_then(<[u8]>::first_chunk) else { continue };
+        let covered = 8..HEAD_BYTES + u32::from_le_bytes(*values) as usize * ITEM_BYTES;
+        if let Some(crc) = block.get(covered).map(crc32c::crc32c) {
+            block[4..8].copy_from_slice(&crc.to_le_bytes());
+        }
+    }
+    file
+}

@@ -6,6 +6,7 @@ mod config;
 mod control;
 mod entry;
 mod geo;
+mod journal;
 mod keys;
 mod membership;
 mod partition;
@@ -39,6 +40,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "batch", inputs: 150_000, seeds: batch::seeds, check: batch::check },
     Target { name: "keys", inputs: 50_000, seeds: keys::seeds, check: keys::check },
     Target { name: "entry", inputs: 100_000, seeds: entry::seeds, check: entry::check },
+    Target { name: "journal", inputs: 15_000, seeds: journal::seeds, check: journal::check },
     Target { name: "command", inputs: 150_000, seeds: command::seeds, check: command::check },
     Target { name: "partition", inputs: 200_000, seeds: partition::seeds, check: partition::check },
     Target { name: "control", inputs: 60_000, seeds: control::seeds, check: control::check },

@@ -1,0 +1,96 @@
+//! The journal as a node finds it: whatever its file and its witness hold, it is called damaged or goes on, and no length
+//! in it is believed.
+
+use std::fs;
+use std::path::Path;
+
+use meridian_storage::engine::EngineError;
+use meridian_storage::journal::{Contents, Journal, JournalOptions, PLACE_BYTES, Place, Position};
+
+use super::{Met, room};
+use crate::{heal, memory};
+
+const OPTIONS: JournalOptions = JournalOptions { file_bytes: 1024 * 1024, sync: true };
+const FILE: &str = "0000000000000001.journal";
+const WITNESS: &str = "witness";
+const WITNESS_BYTES: usize = 32;
+/// More than is worth zeros ahead of it, which would take most of the time.
+static LARGE: [u8; 20_000] = [7; 20_000];
+
+/// The input is the witness and the first file: as it came, and with the checksums of its heads set right.
+pub(super) fn check(input: &[u8]) -> Met {
+    let Some((witness, file)) = input.split_at_checked(WITNESS_BYTES) else { return Met::Refused };
+    assert_one_spelling(witness);
+    let met = [file.to_vec(), heal::journal(file)].map(|file| recover(witness, &file));
+    if met.contains(&Met::Understood) { Met::Understood } else { Met::Refused }
+}
+
+/// Of the rows in which tables speak of the journal.
+fn assert_one_spelling(bytes: &[u8]) {
+    for row in (0..=PLACE_BYTES + 1).map(|length| &bytes[..length]) {
+        assert!(Place::decode(row).is_none_or(|place| place.encode() == row));
+        assert!(Position::decode(row).is_none_or(|position| position.encode() == row));
+    }
+}
+
+fn recover(witness: &[u8], file: &[u8]) -> Met {
+    let folder = folder();
+    fs::write(folder.path().join(WITNESS), witness).expect("writes");
+    fs::write(folder.path().join(FILE), file).expect("writes");
+    let (mut journal, rows) =
+        match memory::within(room(file, 16), || open(folder.path(), Position::default())) {
+            Ok(opened) => opened,
+            Err(EngineError::Corruption(_)) => return Met::Refused,
+            Err(other) => panic!("the disk is sound: {other}"),
+        };
+    assert_eq!(journal.last(), rows.len() as u64, "every record up to the last is applied once");
+    let contents = Contents::of(journal.files(), &journal.files().view(|| ()).0, 1).expect("opens");
+    assert!(contents.count() >= rows.len(), "whoever empties the file sees every record that counts");
+
+    let stored = journal.position(0);
+    write(&mut journal, &[&LARGE], b"later");
+    drop(journal);
+    let (_, rows) = open(folder.path(), stored).expect("what opened once opens again");
+    assert_eq!(rows, [b"later"], "it goes on behind what it found");
+    Met::Understood
+}
+
+/// In memory where that can be had: every input is synced several times.
+fn folder() -> tempfile::TempDir {
+    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a folder")
+}
+
+/// The journal, and the rows that it applied again.
+fn open(folder: &Path, stored: Position) -> Result<(Journal, Vec<Vec<u8>>), EngineError> {
+    let mut applied = Vec::new();
+    let journal = Journal::open(folder, OPTIONS, stored, Vec::new(), |rows| {
+        applied.push(rows.to_vec());
+        Ok(())
+    })?;
+    Ok((journal, applied))
+}
+
+fn write(journal: &mut Journal, values: &[&[u8]], rows: &[u8]) {
+    let mut draft = journal.begin(values.len()).expect("begins");
+    for (value, key) in values.iter().zip(1u128..) {
+        draft.put(key.to_be_bytes(), [value, &[]]);
+    }
+    journal.commit(draft, rows).expect("writes");
+    journal.syncing().sync().expect("syncs");
+}
+
+/// One record and two, with and without values.
+pub(super) fn seeds() -> Vec<Vec<u8>> {
+    let seed = |records: &[&[&[u8]]]| {
+        let folder = folder();
+        let (mut journal, _) = open(folder.path(), Position::default()).expect("opens");
+        records.iter().for_each(|values| write(&mut journal, values, b"rows"));
+        journal.close().expect("closes");
+        let mut seed =
+            [WITNESS, FILE].map(|name| fs::read(folder.path().join(name)).expect("reads")).concat();
+        // What fills the last block up says nothing.
+        seed.truncate(seed.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
+        seed
+    };
+    vec![seed(&[&[]]), seed(&[&[b"one", b"another"]]), seed(&[&[b"one"], &[]])]
+}
