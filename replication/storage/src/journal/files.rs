@@ -120,9 +120,9 @@ impl Files {
         drop(stored);
     }
 
-    /// Whether there are more that went than the one that stays.
-    pub fn has_spares(&self) -> bool {
-        self.spares.0.lock().len() > 1
+    /// How many more went than the one that stays.
+    pub fn surplus(&self) -> usize {
+        self.spares.0.lock().len().saturating_sub(1)
     }
 
     /// Gives the oldest of those back. To be called again after a while.

@@ -250,7 +250,7 @@ fn of_the_files_that_went_one_is_kept() {
     let all = files.numbers();
     all[..all.len() / 2].iter().for_each(|number| files.remove(*number));
     assert_eq!(store.spares(), all.len() / 2);
-    while files.has_spares() {
+    while files.surplus() > 0 {
         files.free_spare();
     }
     assert_eq!(store.spares(), 1);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::store::{Moving, Store};
 use crate::engine::EngineError;
@@ -34,7 +34,7 @@ impl Chores {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let work = move || {
-            let mut rest = Rest::default();
+            let (mut rest, mut surplus) = (Rest::default(), Surplus::default());
             while let Some(call) = next(&woken, store.files()) {
                 if stopped.load(Ordering::Relaxed) {
                     break;
@@ -49,7 +49,10 @@ impl Chores {
                 if let Err(error) = done {
                     tracing::warn!(%error, "space that is needed no more may come back later");
                 }
-                if store.files().has_spares() {
+                // No simulation runs this engine.
+                #[allow(clippy::disallowed_methods)]
+                let now = Instant::now();
+                if surplus.is_due(store.files().surplus(), now) {
                     store.files().free_spare();
                 }
             }
@@ -83,7 +86,7 @@ impl Chores {
 enum Call {
     /// Whatever is needed.
     Woken,
-    /// A file is given back.
+    /// A file may be due to be given back.
     FreeSpare,
     /// Nobody asks for anything.
     LookAround,
@@ -91,7 +94,7 @@ enum Call {
 
 /// Waits for the next thing to do. `None`: it is over.
 fn next(woken: &Receiver<()>, files: &Files) -> Option<Call> {
-    let (within, then) = match files.has_spares() {
+    let (within, then) = match files.surplus() > 0 {
         true => (FREE_EVERY, Call::FreeSpare),
         false => (LOOK_EVERY, Call::LookAround),
     };
@@ -130,6 +133,26 @@ impl Rest {
     fn has_begun(&mut self, bytes: u64) -> bool {
         let seen = std::mem::replace(&mut self.seen_bytes, bytes);
         bytes >= Self::BYTES_MIN && (seen..=seen + Self::STILL_BYTES).contains(&bytes)
+    }
+}
+
+/// Lets a few dead files wait for the writer. Under steady retention files die as fast as they are needed, but not in step;
+/// to free one and to make another a second later holds up syncs twice.
+#[derive(Default)]
+struct Surplus {
+    /// Since when there has always been one too many.
+    since: Option<Instant>,
+}
+
+impl Surplus {
+    const FILES_MAX: usize = 2;
+    /// Short, because on a full disk publishing waits for their space.
+    const WAIT_MAX: Duration = Duration::from_secs(5);
+
+    /// Whether one of so many files is given back now.
+    fn is_due(&mut self, files: usize, now: Instant) -> bool {
+        self.since = (files > 0).then(|| self.since.unwrap_or(now));
+        files > Self::FILES_MAX || self.since.is_some_and(|since| now - since >= Self::WAIT_MAX)
     }
 }
 
@@ -203,7 +226,19 @@ fn step(store: &Store, view: &View, moving: &mut Vec<Moving>) -> Result<bool, En
 
 #[cfg(test)]
 mod tests {
-    use super::Rest;
+    use super::{Rest, Surplus};
+
+    #[test]
+    fn a_few_dead_files_wait_for_the_writer_and_not_for_long() {
+        let (mut surplus, begun) = (Surplus::default(), tokio::time::Instant::now().into_std());
+        let mut due = |files, waits| surplus.is_due(files, begun + Surplus::WAIT_MAX * waits);
+        assert!(!due(1, 0));
+        assert!(!due(0, 1), "the writer has taken it");
+        assert!(!due(Surplus::FILES_MAX, 2), "these wait anew");
+        assert!(due(Surplus::FILES_MAX + 1, 2), "too many");
+        assert!(due(2, 3) && due(1, 3), "nobody came for them");
+        assert!(!due(0, 3));
+    }
 
     #[test]
     fn tables_go_to_disk_once_much_was_written_and_then_nothing() {

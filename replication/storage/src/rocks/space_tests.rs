@@ -58,7 +58,7 @@ fn journal_files(folder: &Path) -> BTreeSet<String> {
 /// Lets everything be done that is done behind the writer's back.
 fn rest(engine: &RocksEngine) {
     chores::work(&engine.store, &AtomicBool::new(false)).expect("does its chores");
-    while engine.store.files().has_spares() {
+    while engine.store.files().surplus() > 0 {
         engine.store.files().free_spare();
     }
 }
