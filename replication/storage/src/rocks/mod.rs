@@ -2,6 +2,7 @@
 
 mod aside;
 mod chores;
+mod compaction;
 mod failure;
 mod options;
 mod snapshot;

@@ -51,6 +51,7 @@ impl RocksOptions {
             true,
             cache,
         ));
+        // One flushes, and one compacts: the thread of `compaction`.
         options.set_max_background_jobs(2);
         // Background writes go to the disk in steps, so that a synced write never waits for a mountain: at most
         // 4 MiB at once, and 200 MiB a second.
@@ -73,7 +74,13 @@ impl RocksOptions {
                 Family::Index | Family::State | Family::Staging => (16 * MIB, DBCompressionType::Lz4),
                 Family::Meta => (4 * MIB, DBCompressionType::None),
             };
-            ColumnFamilyDescriptor::new(family.name(), self.family(buffer, compression))
+            let mut options = self.family(buffer, compression);
+            if matches!(family, Family::Log | Family::Index) {
+                // Every flush has rows of all groups at work, so a compaction writes the whole next level again, and
+                // here it finds little to drop. With twice the usual number of files that is half as often.
+                options.set_level_zero_file_num_compaction_trigger(8);
+            }
+            ColumnFamilyDescriptor::new(family.name(), options)
         });
         all.chain([own]).collect()
     }

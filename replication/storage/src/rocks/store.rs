@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, Direction, FlushOptions, IteratorMode, ReadOptions, WriteBatch};
 
 use super::failure::{engine_error, whole};
-use super::{Closed, RocksOptions, aside};
+use super::{Closed, RocksOptions, aside, compaction};
 use crate::engine::{EngineError, Family, KeyValue, Range, Value, Write, WriteSet};
 use crate::journal::{Draft, ELSEWHERE, Files, Journal, Living, Place, Position, Syncing, View, Witness};
 use crate::keys::log;
@@ -66,6 +66,7 @@ pub(super) struct Store {
 impl Store {
     pub(super) fn open(folder: &Path, options: &RocksOptions) -> Result<Store, EngineError> {
         std::fs::create_dir_all(folder).map_err(|error| EngineError::Io(error.to_string()))?;
+        compaction::start_thread();
         let db = DB::open_cf_descriptors(&options.database(), folder.join("db"), options.families());
         let db = db.map_err(engine_error).map_err(whole)?;
         let earlier = earlier_witness(&db, folder)?;
