@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use super::gaps::Gap;
 use super::store::{Moving, Store};
 use crate::engine::EngineError;
 use crate::journal::{Contents, Files, View};
@@ -35,15 +36,19 @@ impl Chores {
         let stopped = Arc::clone(&stop);
         let work = move || {
             let (mut rest, mut surplus) = (Rest::default(), Surplus::default());
+            // Whether rows may have died that nobody has looked for, also before this start.
+            let mut unseen = true;
             while let Some(call) = next(&woken, store.files()) {
                 if stopped.load(Ordering::Relaxed) {
                     break;
                 }
+                unseen |= matches!(call, Call::Woken);
                 let done = match call {
                     Call::Woken => work(&store, &stopped),
                     Call::LookAround if rest.has_begun(store.unpersisted_bytes()) => {
                         store.flush().map(|()| release_memory())
                     }
+                    Call::LookAround if std::mem::take(&mut unseen) => close_gaps(&store, &stopped),
                     Call::LookAround | Call::FreeSpare => Ok(()),
                 };
                 if let Err(error) = done {
@@ -165,6 +170,22 @@ pub(super) fn work(store: &Store, stop: &AtomicBool) -> Result<(), EngineError> 
             _ => return Ok(()),
         }
     }
+}
+
+/// Gives the space of deleted rows back. That can take long, so the journal is looked after in between.
+pub(super) fn close_gaps(store: &Store, stop: &AtomicBool) -> Result<(), EngineError> {
+    let gaps = Gap::worth_closing(store)?;
+    if gaps.is_empty() {
+        return Ok(());
+    }
+    // Compaction knows only of deletions that are in files.
+    store.flush()?;
+    for gap in gaps.into_iter().take_while(|_| !stop.load(Ordering::Relaxed)) {
+        gap.close(store)?;
+        work(store, stop)?;
+    }
+    release_memory();
+    Ok(())
 }
 
 /// Writes what is alive in a file again, so that the file can go.

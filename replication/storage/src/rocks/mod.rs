@@ -4,6 +4,7 @@ mod aside;
 mod chores;
 mod compaction;
 mod failure;
+mod gaps;
 mod options;
 mod snapshot;
 mod store;

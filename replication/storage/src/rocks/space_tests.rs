@@ -1,6 +1,7 @@
 //! Space comes back under mixed retention, and nothing is written again where nothing was deleted.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
@@ -117,6 +118,81 @@ fn what_was_not_deleted_is_not_written_again() {
     let written = 160 * GROUPS * ENTRY_BYTES as u64;
     let stored = engine.disk_bytes();
     assert!(stored < written + written / 4, "{stored} bytes for {written}");
+}
+
+const SHORT_ENTRIES: u64 = 1000;
+
+/// An engine whose tables hold entries too short for the journal, and as many rows of an index, all groups in one file.
+fn with_short_entries(folder: &Path) -> RocksEngine {
+    let engine = small(folder);
+    for index in 0..SHORT_ENTRIES {
+        let mut set = WriteSet::default();
+        for group in 0..GROUPS {
+            let noise = |nth| BuildHasherDefault::<DefaultHasher>::new().hash_one((group, index, nth));
+            let body: Bytes = (0..16).flat_map(|nth| noise(nth).to_be_bytes()).collect();
+            let (key, head) = (
+                log::encode(GroupId(group), index),
+                entry::header(1, index, entry::EntryKind::Command, &body),
+            );
+            set.put(Family::Index, key.clone(), body.to_vec());
+            set.push(Write::Put(Family::Log, key, Value::Framed { head, body }));
+        }
+        engine.write(&[set], false).expect("writes");
+    }
+    engine.store.flush().expect("flushes");
+    engine
+}
+
+fn trim_with_index(engine: &RocksEngine, group: u64, index: u64) {
+    let mut set = WriteSet::default();
+    set.delete_range(Family::Index, log::range(GroupId(group), 0, index));
+    engine.write(&[set], false).expect("writes");
+    trim(engine, group, index);
+}
+
+fn table_bytes(engine: &RocksEngine) -> usize {
+    engine.store.db.live_files().expect("lists").iter().map(|file| file.size).sum()
+}
+
+#[test]
+fn deleted_rows_give_their_space_back_though_nothing_more_is_written() {
+    // The first and the last group go whole, and so do some between them.
+    let first_of = |group: u64| if group.is_multiple_of(3) { SHORT_ENTRIES } else { SHORT_ENTRIES / 10 * 9 };
+    let folder = tempfile::tempdir().expect("a folder");
+    let engine = with_short_entries(folder.path());
+    let before = table_bytes(&engine);
+    (0..GROUPS).for_each(|group| trim_with_index(&engine, group, first_of(group)));
+    drop(engine);
+
+    let engine = small(folder.path());
+    let came_back = (0..600).any(|_| {
+        std::thread::sleep(Duration::from_millis(100));
+        table_bytes(&engine) < before / 8
+    });
+    println!("tables: {before} bytes, and {} with a sixteenth of the rows", table_bytes(&engine));
+    assert!(came_back, "deleted rows are still there");
+    drop(engine);
+
+    let engine = small(folder.path());
+    for group in 0..GROUPS {
+        assert!(indexes(&engine, group).into_iter().eq(first_of(group)..SHORT_ENTRIES), "group {group}");
+        let rows = engine.scan(Family::Index, &log::all(GroupId(group)), usize::MAX, usize::MAX);
+        assert_eq!(rows.expect("reads").len() as u64, SHORT_ENTRIES - first_of(group));
+    }
+}
+
+#[test]
+fn tables_are_not_written_again_for_a_few_deleted_rows() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let engine = with_short_entries(folder.path());
+    let before = table_bytes(&engine);
+    let after_deleting = |groups| {
+        (0..groups).for_each(|group| trim_with_index(&engine, group, SHORT_ENTRIES));
+        chores::close_gaps(&engine.store, &AtomicBool::new(false)).expect("looks");
+        table_bytes(&engine)
+    };
+    assert!(after_deleting(GROUPS / 4) >= before);
+    assert!(after_deleting(GROUPS / 2) < before / 10 * 6);
 }
 
 /// Entries that fill the first file, and begin the second.

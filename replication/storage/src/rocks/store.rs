@@ -122,7 +122,7 @@ impl Store {
         Ok(())
     }
 
-    fn family(&self, family: Family) -> Result<&ColumnFamily, EngineError> {
+    pub(super) fn family(&self, family: Family) -> Result<&ColumnFamily, EngineError> {
         handle(&self.db, family.name())
     }
 

@@ -1,0 +1,112 @@
+//! Deleted rows leave the tables even where nothing more is written.
+//!
+//! RocksDB compacts when writes ask for it, and at the watermark none come. Logs and their indexes lose their beginning
+//! or go whole, so what is dead lies in the gaps before the first row of each group: nothing has to be remembered.
+
+use std::os::fd::AsRawFd;
+
+use meridian_model::GroupId;
+
+use super::failure::engine_error;
+use super::store::{Store, bounded};
+use crate::engine::{EngineError, Family, Range};
+
+/// Sizes are estimated by blocks, so a gap with nothing in it may have a few.
+const GAP_BYTES_MIN: u64 = 32 * 1024;
+/// What RocksDB aims to write at most in one compaction.
+const COMPACTION_BYTES_MAX: u64 = 1600 * 1024 * 1024;
+
+/// Keys under which nothing lived when it was found. Rows that came since take no harm.
+pub(super) struct Gap {
+    family: Family,
+    keys: Range,
+}
+
+impl Gap {
+    /// Those of the families in which so much is dead that it pays to write the rest again.
+    pub(super) fn worth_closing(store: &Store) -> Result<Vec<Gap>, EngineError> {
+        let mut worth = Vec::new();
+        for family in [Family::Log, Family::Index] {
+            let all_bytes = bytes_in(store, family, &everything())?;
+            if all_bytes < store.file_bytes / 16 {
+                continue;
+            }
+            let gaps = Gap::all_in(store, family)?;
+            let dead_bytes = gaps.iter().map(|gap| gap.bytes(store)).sum::<Result<_, _>>()?;
+            if pays(dead_bytes, all_bytes.saturating_sub(dead_bytes), free_bytes(store).unwrap_or(0)) {
+                worth.extend(gaps);
+            }
+        }
+        Ok(worth)
+    }
+
+    /// One seek for each group.
+    fn all_in(store: &Store, family: Family) -> Result<Vec<Gap>, EngineError> {
+        let (mut gaps, mut rest) = (Vec::new(), everything());
+        let mut options = bounded(&rest);
+        options.fill_cache(false);
+        options.set_readahead_size(0);
+        let mut rows = store.db.raw_iterator_cf_opt(store.family(family)?, options);
+        loop {
+            rows.seek(&rest.from);
+            rows.status().map_err(engine_error)?;
+            let Some(first) = rows.key() else { break };
+            let behind = Range::prefix(first.get(..size_of::<GroupId>()).unwrap_or(first)).to;
+            let from = std::mem::replace(&mut rest.from, behind);
+            gaps.push(Gap { family, keys: Range { from, to: first.to_vec() } });
+        }
+        gaps.push(Gap { family, keys: rest });
+        Ok(gaps)
+    }
+
+    fn bytes(&self, store: &Store) -> Result<u64, EngineError> {
+        bytes_in(store, self.family, &self.keys)
+    }
+
+    /// Compacts the files that reach into it, unless that came with closing a neighbour.
+    pub(super) fn close(self, store: &Store) -> Result<(), EngineError> {
+        if self.bytes(store)? >= GAP_BYTES_MIN {
+            store.db.compact_range_cf(store.family(self.family)?, Some(self.keys.from), Some(self.keys.to));
+        }
+        Ok(())
+    }
+}
+
+/// A third must be dead, and there must be room: new files are complete before the old ones go.
+fn pays(dead_bytes: u64, live_bytes: u64, free_bytes: u64) -> bool {
+    dead_bytes >= live_bytes / 2 && free_bytes / 2 > live_bytes.min(COMPACTION_BYTES_MAX)
+}
+
+/// The keys of all groups.
+fn everything() -> Range {
+    Range { from: vec![0], to: vec![0xff; size_of::<GroupId>()] }
+}
+
+/// About what the files hold under these keys, deleted or not.
+fn bytes_in(store: &Store, family: Family, keys: &Range) -> Result<u64, EngineError> {
+    let keys = [rocksdb::Range::new(&keys.from, &keys.to)];
+    Ok(store.db.get_approximate_sizes_cf(store.family(family)?, &keys).iter().sum())
+}
+
+#[allow(unsafe_code)]
+fn free_bytes(store: &Store) -> Option<u64> {
+    let folder = std::fs::File::open(store.db.path()).ok()?;
+    // SAFETY: zeroes are a valid `statvfs`, and the folder is open for the whole call.
+    unsafe {
+        let mut stat: libc::statvfs = std::mem::zeroed();
+        (libc::fstatvfs(folder.as_raw_fd(), &mut stat) == 0).then(|| stat.f_bavail * stat.f_frsize)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{COMPACTION_BYTES_MAX, pays};
+
+    #[test]
+    fn making_room_never_takes_the_last_of_it() {
+        assert!(pays(900, 100, 300));
+        assert!(!pays(900, 100, 150));
+        let much = 100 * COMPACTION_BYTES_MAX;
+        assert!(pays(much, much, 3 * COMPACTION_BYTES_MAX), "not all is written at once");
+    }
+}
