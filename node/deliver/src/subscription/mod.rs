@@ -135,7 +135,8 @@ impl Dispatcher {
             seek: standing.seek_epoch,
         };
         let grace = awaits && !planted!(NoGrace);
-        let main_ledger = Ledger::new(standing.floor.max(log.start), &standing, bounds.settled_ranges_max);
+        let main_ledger =
+            Ledger::new(standing.floor.max(log.start), &standing.settled, bounds.settled_ranges_max);
         let next = main_ledger.next_undecided(log.start);
         Self {
             subscription: standing.subscription,
@@ -196,7 +197,7 @@ impl Dispatcher {
             Event::Extend(said) => self.extended(&said, out),
             Event::Seek { consumer, request, to } => self.seek(consumer, request, to, out),
             Event::Fetched { fetch, batches } => self.fetched(fetch, &batches, out),
-            Event::Due { fetch, batches, next, due_next } => self.due(fetch, &batches, next, due_next),
+            Event::Due { fetch, batches, next, due_next } => self.due(fetch, &batches, next, due_next, out),
             Event::FetchFailed(fetch) => self.fetch_failed(fetch),
             Event::TailMoved { end, stamp, delayed } => self.tail_moved(end, stamp, delayed),
             Event::Committed { token, stamp, outbox_room } => self.committed(token, stamp, outbox_room, out),

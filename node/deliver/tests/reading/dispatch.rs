@@ -6,7 +6,7 @@ use futures::executor::block_on;
 use meridian_commitlog::memory::MemoryLog;
 use meridian_commitlog::{Append, CursorRefusal, Cursors, Mandate, ReadCommitted};
 use meridian_deliver::subscription::{
-    Action, BatchMeta, Delivery, DispatchBounds, Dispatcher, Event, Join, MessageMeta, Said,
+    Action, BatchMeta, Delivery, DispatchBounds, Dispatcher, Event, Join, MessageMeta, Refusal, Said,
 };
 use meridian_model::subscription::{DelayedRange, Settlement, SubscriptionKind, SubscriptionRules};
 use meridian_model::{
@@ -27,17 +27,23 @@ struct Daemon {
     now: UnixMs,
     delivered: Vec<Delivery>,
     confirmed: Vec<(ConsumerId, u64)>,
+    /// Acks that were refused for the holes that they would make.
+    crowded: Vec<Offset>,
 }
 
 impl Daemon {
     fn begin(log: &Arc<MemoryLog>, now: UnixMs) -> Self {
+        Self::begin_within(DispatchBounds::default(), log, now)
+    }
+
+    fn begin_within(within: DispatchBounds, log: &Arc<MemoryLog>, now: UnixMs) -> Self {
         let awaits = log.standing(GROUP, SUBSCRIPTION).expect("is here").dispatch_epoch > 0;
         block_on(log.begin_dispatch(GROUP)).expect("begins");
         let standing = log.standing(GROUP, SUBSCRIPTION).expect("is here");
         let bounds = log.bounds(GROUP).expect("is here");
-        let dispatcher = Dispatcher::new(standing, bounds, DispatchBounds::default(), now, awaits);
-        let (delivered, confirmed) = (Vec::new(), Vec::new());
-        let mut daemon = Self { log: Arc::clone(log), dispatcher, now, delivered, confirmed };
+        let dispatcher = Dispatcher::new(standing, bounds, within, now, awaits);
+        let (delivered, confirmed, crowded) = (Vec::new(), Vec::new(), Vec::new());
+        let mut daemon = Self { log: Arc::clone(log), dispatcher, now, delivered, confirmed, crowded };
         daemon.tell(Event::Outbox { room: 10, to: Some(LogId::from_u128(5)) });
         daemon
     }
@@ -94,6 +100,10 @@ impl Daemon {
             }
             Action::Confirm { consumer, request } => {
                 self.confirmed.push((consumer, request));
+                None
+            }
+            Action::Refuse { refusal: Refusal::TooManyHoles { offset }, .. } => {
+                self.crowded.push(offset);
                 None
             }
             Action::WakeAt(_) => None,
@@ -227,6 +237,36 @@ fn a_consumer_keeps_more_than_it_may_be_given() {
     daemon.pass(2_000);
     let others: Vec<u64> = daemon.delivered.iter().map(|delivery| delivery.place.offset.0).collect();
     assert_eq!(others, (HELD..HELD + 4).collect::<Vec<_>>());
+}
+
+/// SUB-1: a settlement that the partition refuses for its holes would hold up all others. In both lanes.
+#[test]
+fn what_a_consumer_kept_makes_no_more_holes_than_there_may_be() {
+    for deliver_at in [UnixMs(0), NOW.plus_ms(1)] {
+        let log = log(SubscriptionKind::Shared);
+        append(&log, batch(8, deliver_at));
+        let mut daemon = Daemon::begin(&log, NOW);
+        daemon.join(ALICE, SubscriptionKind::Shared, Vec::new());
+        daemon.pass(1);
+        let kept: Vec<Delivery> = daemon.delivered.iter().copied().skip(1).step_by(2).collect();
+
+        let two = DispatchBounds { settled_ranges_max: 2, settled_delayed_max: 2, ..Default::default() };
+        let mut daemon = Daemon::begin_within(two, &log, daemon.now);
+        daemon.join(ALICE, SubscriptionKind::Shared, kept.iter().map(|delivery| delivery.place).collect());
+        daemon.pass(2_000);
+        kept.iter().zip(1..).for_each(|(delivery, request)| daemon.ack(delivery, request));
+        let standing = log.standing(GROUP, SUBSCRIPTION).expect("is here");
+        assert_eq!(standing.settled.len() + standing.delayed_settled.len(), 2, "{standing:?}");
+        assert_eq!(daemon.crowded, [Offset(5), Offset(7)]);
+
+        let mut request = 4;
+        while let Some(delivery) = daemon.delivered.pop() {
+            request += 1;
+            daemon.ack(&delivery, request);
+        }
+        kept[2..].iter().zip(request + 1..).for_each(|(delivery, request)| daemon.ack(delivery, request));
+        assert_eq!(daemon.confirmed.len(), 8, "there is room once the holes are closed");
+    }
 }
 
 /// SUB-6: the clock alone is not enough, and no message comes along that would move the stamp.

@@ -37,7 +37,7 @@ pub(super) struct Emptied {
 }
 
 impl Gates<'_> {
-    fn admit(&self, message: &Message) -> bool {
+    pub(in crate::subscription) fn admit(&self, message: &Message) -> bool {
         match message.is_delayed() {
             true => self.delayed.admits(message.place()),
             false => self.main.admits(message.offset),

@@ -82,8 +82,17 @@ impl DelayedLedger {
 
     /// As [`Ledger::admits`](super::Ledger::admits): the first one always may go.
     pub(in crate::subscription) fn admits(&self, place: Place) -> bool {
+        self.has_room() || self.undecided.first().is_none_or(|first| place <= *first)
+    }
+
+    /// Whether messages that were not read may be decided. None of them is the first: it is not known what lies before.
+    pub(in crate::subscription) fn admits_unread(&self, places: DelayedRange, behind: Place) -> bool {
+        let end = Place { deliver_at: places.deliver_at, offset: places.range.to };
+        self.has_room() || end <= self.floor(behind)
+    }
+
+    fn has_room(&self) -> bool {
         self.above.ranges() + self.open < self.ranges_max
-            || self.undecided.first().is_none_or(|first| place <= *first)
     }
 }
 
@@ -114,5 +123,12 @@ mod tests {
         let mut ledger = DelayedLedger::new(&[one(place(8, 3))], 1);
         assert!(ledger.read(place(5, 2)) && ledger.read(place(5, 4)));
         assert!(ledger.admits(place(5, 2)) && !ledger.admits(place(5, 4)));
+    }
+
+    #[test]
+    fn at_the_bound_nothing_is_decided_unread() {
+        let (ledger, behind) = (DelayedLedger::new(&[one(place(8, 3))], 1), place(5, 0));
+        assert!(!ledger.admits_unread(one(place(6, 1)), behind));
+        assert!(ledger.admits_unread(one(place(4, 1)), behind), "it is decided already");
     }
 }

@@ -51,8 +51,12 @@ impl Dispatcher {
         speaker.heeded |= !had.is_empty();
         had.into_iter().for_each(|offset| self.settle_loose(offset));
         for place in self.claims.of(speaker.seat, below) {
-            self.settle_unseen(speaker.seat, one(place), out);
-            speaker.heeded = true;
+            if self.admits_unseen(one(place)) {
+                self.settle_unseen(speaker.seat, one(place), out);
+                speaker.heeded = true;
+            } else {
+                refuse(said, Refusal::TooManyHoles { offset: place.offset }, out);
+            }
         }
         let first = self.main_ledger.next_undecided(self.log.start);
         if first < said.about {
@@ -236,10 +240,9 @@ impl Dispatcher {
 
     /// Whether settling messages that were not read leaves no more holes than there may be.
     fn admits_unseen(&self, places: DelayedRange) -> bool {
-        let DelayedRange { deliver_at, range } = places;
-        match deliver_at.0 {
-            0 => self.main_ledger.admits(range.to) || self.main_ledger.expects(range.from),
-            _ => self.delayed_ledger.admits(Place { deliver_at, offset: range.to }),
+        match places.deliver_at.0 {
+            0 => self.main_ledger.admits(places.range.from),
+            _ => self.delayed_ledger.admits_unread(places, self.delayed.place),
         }
     }
 

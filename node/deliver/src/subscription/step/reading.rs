@@ -4,7 +4,7 @@ use meridian_model::subscription::Attempts;
 use meridian_model::{Offset, OffsetRange, Place, UnixMs};
 
 use crate::subscription::event::BatchMeta;
-use crate::subscription::kind::KeyChange;
+use crate::subscription::kind::{Gates, KeyChange};
 use crate::subscription::message::Message;
 use crate::subscription::state::{DELAYED_FIRST, InFlight, Waits, main};
 use crate::subscription::{Action, Dispatcher, FetchId, Revoked};
@@ -66,14 +66,13 @@ impl Dispatcher {
             let first = (from.0 - batch.base.0) as usize;
             for (meta, number) in batch.messages[first..].iter().zip(0..) {
                 let offset = from.plus(number);
-                self.main_ledger.read(offset);
                 if self.main_ledger.is_decided(offset) && !planted!(RedeliversSettled) {
                     if let Some((seat, _)) = self.claims.take(Place::main(offset)) {
                         self.let_go(seat);
                     }
                     self.hold_key(Place::main(offset), meta.key_hash);
                 } else {
-                    self.place(Message::of(batch, offset, *meta));
+                    self.place(Message::of(batch, offset, *meta), out);
                 }
             }
         }
@@ -117,6 +116,7 @@ impl Dispatcher {
         batches: &[BatchMeta],
         next: Option<Place>,
         due_next: Option<UnixMs>,
+        out: &mut Vec<Action>,
     ) {
         let Some((_, through)) = self.delayed.fetch.take_if(|(asked, _)| *asked == fetch) else { return };
         let before = self.delayed.place;
@@ -132,7 +132,7 @@ impl Dispatcher {
                     self.delayed_ledger.decide(place, before);
                     self.hold_key(place, meta.key_hash);
                 } else {
-                    self.place(Message::of(batch, place.offset, *meta));
+                    self.place(Message::of(batch, place.offset, *meta), out);
                 }
             }
         }
@@ -170,11 +170,22 @@ impl Dispatcher {
         delayed.into_iter().for_each(|due| self.delayed.stored(due));
     }
 
-    fn place(&mut self, mut message: Message) {
-        if !self.put_aside(&mut message) {
-            self.window.entered(message.bytes);
-            self.kind.push(message);
+    /// Whatever is put aside may be settled at any time, so it needs room among the holes as a delivery does. Without room
+    /// it waits in the window, and is put aside when it leaves.
+    fn place(&mut self, mut message: Message, out: &mut Vec<Action>) {
+        let gates = Gates { main: &self.main_ledger, delayed: &self.delayed_ledger };
+        if gates.admit(&message) && self.put_aside(&mut message) {
+            return;
         }
+        // Meanwhile its key may go to somebody else.
+        if self.kind.keeps_keys()
+            && let Some((seat, _)) = self.claims.take(message.place())
+        {
+            self.let_go(seat);
+            self.revoke(seat, message.place(), Revoked::NotKept, out);
+        }
+        self.window.entered(message.bytes);
+        self.kind.push(message);
     }
 
     /// Puts a message aside that consumers had before: some still have it, some failed. Says whether it did.

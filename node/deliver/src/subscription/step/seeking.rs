@@ -49,7 +49,7 @@ impl Dispatcher {
         self.leases = Leases::default();
         self.redelivery = Redelivery::default();
         let floor = standing.floor.max(self.log.start);
-        self.main_ledger = Ledger::new(floor, &standing, self.bounds.settled_ranges_max);
+        self.main_ledger = Ledger::new(floor, &standing.settled, self.bounds.settled_ranges_max);
         let next = self.main_ledger.next_undecided(floor);
         self.window = Window::new(next, self.window.end, &self.bounds);
         let stamp = self.delayed.stamp.max(standing.stamp);

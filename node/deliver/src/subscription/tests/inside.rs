@@ -26,6 +26,14 @@ impl Dispatcher {
         self.main_ledger.floor().0
     }
 
+    /// The most ranges that the main lane can come to with what has left the window, in whatever order that is settled.
+    pub(super) fn ranges_at_worst(&self) -> usize {
+        let (from, to) = (self.main_ledger.floor().plus(1), Offset(u64::MAX));
+        let held = self.leases.within(from, to).map(|held| held.message);
+        let loose = self.redelivery.within(from, to).map(|loose| loose.message);
+        self.main_ledger.ranges() + held.chain(loose).filter(|message| !message.is_delayed()).count()
+    }
+
     /// Whether there are as many holes as there may be.
     pub(super) fn is_held_back(&self) -> bool {
         !self.main_ledger.admits(self.window.next) && self.window.waiting > 0

@@ -129,7 +129,7 @@ fn what_a_consumer_claims_stays_its_own_when_it_comes_back_once_more() {
 /// Found by a random run, one of some hundred thousand: messages that had failed their last attempt were read by the next
 /// leader's dispatcher when it had let as many others go out as there may be holes.
 #[test]
-fn what_failed_under_an_earlier_leader_keeps_its_room_among_holes() {
+fn what_failed_under_an_earlier_leader_needs_room_among_holes() {
     let told: [&[u8]; 26] = [
         &[3, 32, 66, 0, 10, 11, 0, 4, 0, 143, 20],
         &[0, 134, 37, 0, 2, 0, 4, 0, 116],
@@ -157,6 +157,88 @@ fn what_failed_under_an_earlier_leader_keeps_its_room_among_holes() {
         &[61, 0, 20, 20],
         &[125],
         &[217, 19, 0, 0, 0, 0, 1],
+    ];
+    assert_eq!(run_told(&told), Ok(()));
+}
+
+/// Found by a random run, one of some hundred thousand: a consumer kept a message over a change of leaders, and it was read
+/// when there were as many holes as there may be.
+#[test]
+fn what_a_consumer_kept_needs_room_among_holes() {
+    let told: [&[u8]; 31] = [
+        &[19, 144, 89, 0, 11, 0, 0, 0, 0, 0, 19],
+        &[228, 30],
+        &[0, 0, 8, 0, 27, 24],
+        &[0, 194, 17, 0, 5, 0, 2, 0, 139, 110],
+        &[0, 51, 0, 0, 0, 0, 40, 0, 40, 0, 96],
+        &[0, 58, 2, 0, 47, 0, 72, 0, 4],
+        &[26, 132],
+        &[0, 11, 0, 0, 0, 0, 0, 0, 0, 0, 251, 80],
+        &[213, 54],
+        &[149],
+        &[149],
+        &[0],
+        &[149, 1],
+        &[61, 0, 60, 44],
+        &[26, 36],
+        &[38, 113, 66],
+        &[149],
+        &[149, 1],
+        &[61],
+        &[224],
+        &[181, 132],
+        &[61, 0, 60, 162],
+        &[61],
+        &[229, 0, 2],
+        &[181, 204],
+        &[41, 31],
+        &[0],
+        &[61, 0, 0, 44],
+        &[61, 0, 0, 254],
+        &[61, 0, 0, 66],
+        &[217, 128, 1],
+    ];
+    assert_eq!(run_told(&told), Ok(()));
+}
+
+/// Found by a random run: a cumulative ack was confirmed, though a kept message below it had found no room among the holes.
+#[test]
+fn a_cumulative_ack_is_refused_for_what_has_no_room_among_holes() {
+    let told: [&[u8]; 34] = [
+        &[32],
+        &[0],
+        &[0, 37, 0, 0, 0, 0, 88],
+        &[0, 32, 0, 0, 68],
+        &[0, 144, 0, 0, 155],
+        &[216, 66],
+        &[26],
+        &[0, 252, 0, 0, 136],
+        &[213, 110],
+        &[229],
+        &[0],
+        &[216, 54],
+        &[181, 0, 0, 89],
+        &[217, 0, 1],
+        &[26],
+        &[149, 1],
+        &[26],
+        &[149, 1],
+        &[61],
+        &[61],
+        &[181, 9],
+        &[26],
+        &[181],
+        &[0, 12, 0, 0, 3],
+        &[43, 0, 111, 2],
+        &[61, 0, 20, 103],
+        &[149, 1],
+        &[217, 0, 1, 32],
+        &[149, 1],
+        &[43],
+        &[61, 0, 125, 10, 127],
+        &[41],
+        &[0],
+        &[0],
     ];
     assert_eq!(run_told(&told), Ok(()));
 }

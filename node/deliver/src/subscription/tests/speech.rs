@@ -100,15 +100,17 @@ fn cumulative(number: usize, under: Epochs, offsets: &[u64], world: &mut World<'
     let said = said(number, under, Offset(below), Sent { seek_epoch: under.seek, ..Sent::default() }, world);
     let request = said.request;
     world.tell_about(Event::AckCumulative(said), |world, refusals| {
-        let fenced = refusals
-            .iter()
-            .any(|(_, of, refusal)| *of == Some(request) && !matches!(refusal, Refusal::NotHeld { .. }));
+        let refused = refusals.iter().filter(|(_, of, _)| *of == Some(request)).map(|(.., refusal)| *refusal);
+        let refused: Vec<Refusal> =
+            refused.filter(|refusal| !matches!(refusal, Refusal::NotHeld { .. })).collect();
+        let fenced = refused.iter().any(|refusal| !matches!(refusal, Refusal::TooManyHoles { .. }));
+        let has_room = |offset: &u64| !refused.contains(&Refusal::TooManyHoles { offset: Offset(*offset) });
         let now = world.now;
         let held = world.judge.held.iter();
         let mine = held.filter(|(o, (holder, until))| **o < below && *holder == id && *until > now);
         let held = mine.filter(|(offset, _)| !world.replica.place(**offset).is_delayed());
         let held: Vec<u64> = held.map(|(offset, _)| *offset).collect();
-        let heeded = if fenced { Vec::new() } else { held.clone() };
+        let heeded = if fenced { Vec::new() } else { held.iter().copied().filter(has_room).collect() };
         // It meant everything that it was given.
         if !fenced {
             let meant = world.judge.last_holder.iter().filter(|(o, last)| **o < below && **last == id);

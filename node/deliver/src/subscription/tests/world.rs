@@ -287,6 +287,11 @@ impl<'m> World<'m> {
         ensure(window <= self.bounds.window_messages_max / 2 + pages, || format!("{window} in the window"))?;
         let floor = self.dispatcher.floor();
         ensure(floor <= self.replica.end(), || format!("the floor {floor} is beyond the end"))?;
+        // The partition would refuse a settlement only if all of them were settled apart, which few runs come to.
+        let ranges = self.dispatcher.ranges_at_worst();
+        ensure(ranges <= self.bounds.settled_ranges_max, || {
+            format!("SUB-1: it may come to {ranges} ranges")
+        })?;
         if window >= self.bounds.window_messages_max {
             self.met.met(Met::WindowFull);
         }
