@@ -12,7 +12,7 @@ use meridian_config::{
 };
 use meridian_daemon::telemetry::logs;
 
-use crate::serve::{self, Opened, ServeError};
+use crate::serve::{self, Afterwards, Opened, ServeError};
 
 /// Options of the playground.
 #[derive(Args)]
@@ -89,15 +89,11 @@ impl DevArgs {
 }
 
 /// Runs the playground until it is told to stop.
-pub(crate) async fn run(args: DevArgs, opened: &mut Vec<Opened>) -> ExitCode {
-    logs::install(&args.config(0, 1).log);
-    match play(&args, opened).await {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("meridian: {error}");
-            ExitCode::FAILURE
-        }
-    }
+pub(crate) async fn run(args: DevArgs, afterwards: &mut Afterwards) -> ExitCode {
+    let log = args.config(0, 1).log;
+    logs::install(&log);
+    let ended = play(&args, &mut afterwards.opened).await;
+    afterwards.note(ended, log.format)
 }
 
 async fn play(args: &DevArgs, opened: &mut Vec<Opened>) -> Result<(), ServeError> {

@@ -80,11 +80,11 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let mut opened = Vec::new();
+    let mut afterwards = serve::Afterwards::default();
     let code = runtime.block_on(async {
         match args.command {
-            Command::Serve { config } => serve::run(&config, &mut opened).await,
-            Command::Dev(dev) => dev::run(dev, &mut opened).await,
+            Command::Serve { config } => serve::run(&config, &mut afterwards).await,
+            Command::Dev(dev) => dev::run(dev, &mut afterwards).await,
             Command::Client(command) => meridian_cli::run(command, args.global).await,
             Command::Bench(command) => meridian_bench::run(command, args.global, floor::open_store).await,
             Command::Completions { .. }
@@ -95,6 +95,6 @@ fn main() -> ExitCode {
     });
     // Reads that still block on the disk must not keep the process.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
-    opened.into_iter().for_each(serve::Opened::close);
+    afterwards.finish();
     code
 }

@@ -54,7 +54,7 @@ pub(crate) struct Opened {
 impl Opened {
     /// Waits until nothing of the node uses the folder any more, then unlocks it. To be called after the
     /// runtime is gone, whose tasks hold the database.
-    pub(crate) fn close(self) {
+    fn close(self) {
         const CLOSE_MAX: Duration = Duration::from_secs(2);
         if self.closed.is_some_and(|closed| !closed.wait(CLOSE_MAX)) {
             let folder = self.folder.path().display();
@@ -63,8 +63,36 @@ impl Opened {
     }
 }
 
-/// Runs a node until it is told to stop or fails. Leaves what it opened to be closed after the runtime.
-pub(crate) async fn run(path: &Path, opened: &mut Vec<Opened>) -> ExitCode {
+/// What is left to do when the runtime is gone.
+#[derive(Default)]
+pub(crate) struct Afterwards {
+    /// To be closed.
+    pub(crate) opened: Vec<Opened>,
+    /// Why it ended, unless it was told to, and in which form that is to be said.
+    failure: Option<(ServeError, LogFormat)>,
+}
+
+impl Afterwards {
+    /// Keeps a failure to be said at the very end. Tasks go on logging until the runtime is gone, and whoever wants to know why a
+    /// node ended reads its last line.
+    pub(crate) fn note(&mut self, ended: Result<(), ServeError>, format: LogFormat) -> ExitCode {
+        self.failure = ended.err().map(|error| (error, format));
+        if self.failure.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    }
+
+    /// Closes the folders, and has the last word. Once: in words for a person, as a line of the log for whoever collects it.
+    pub(crate) fn finish(self) {
+        self.opened.into_iter().for_each(Opened::close);
+        match self.failure {
+            Some((error, LogFormat::Human)) => eprintln!("meridian: {error}"),
+            Some((error, LogFormat::Json)) => tracing::error!(%error, "this node stops"),
+            None => {}
+        }
+    }
+}
+
+/// Runs a node until it is told to stop or fails.
+pub(crate) async fn run(path: &Path, afterwards: &mut Afterwards) -> ExitCode {
     let config = match Config::load(path) {
         Ok(config) => config,
         Err(error) => {
@@ -73,18 +101,9 @@ pub(crate) async fn run(path: &Path, opened: &mut Vec<Opened>) -> ExitCode {
         }
     };
     logs::install(&config.log);
-    let for_people = config.log.format == LogFormat::Human;
-    match serve(config, opened).await {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            // Once: in words for a person, as a line of the log for whoever collects it.
-            match for_people {
-                true => eprintln!("meridian: {error}"),
-                false => tracing::error!(%error, "this node stops"),
-            }
-            ExitCode::FAILURE
-        }
-    }
+    let format = config.log.format;
+    let ended = serve(config, &mut afterwards.opened).await;
+    afterwards.note(ended, format)
 }
 
 async fn serve(config: Config, opened: &mut Vec<Opened>) -> Result<(), ServeError> {
