@@ -1,5 +1,7 @@
 //! Log lines, for people or as JSON.
 
+use std::io::IsTerminal;
+
 use tracing_subscriber::EnvFilter;
 
 use meridian_config::{LogConfig, LogFormat};
@@ -19,6 +21,10 @@ pub fn install(config: &LogConfig) {
         });
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     let installed = match config.format {
+        // Colours are for a terminal: in a file they stand between the words that somebody searches for.
+        LogFormat::Human if !std::io::stderr().is_terminal() => {
+            lines.with_ansi(false).with_target(false).try_init()
+        }
         LogFormat::Human => lines.with_target(false).try_init(),
         LogFormat::Json => lines.json().flatten_event(true).try_init(),
     };

@@ -139,6 +139,7 @@ fn a_node_of_a_region_says_where_others_reach_it_and_does_not_run_in_another_one
     assert_eq!(code, Some(1), "{said}");
     let last = said.lines().last().unwrap_or_default();
     assert!(last.contains("region us") && last.contains("region eu") && last.contains("[geo]"), "{said}");
+    assert!(said.contains("listening node=node-1"), "no colours where no terminal reads: {said:?}");
 }
 
 #[test]
