@@ -11,8 +11,9 @@ build=(build-essential mold libclang-dev git ca-certificates curl)
 faults=(iproute2 iptables e2fsprogs xfsprogs faketime mount util-linux)
 # Worth having where the distribution has it.
 wanted=(sccache "$@")
-# To try clients in other languages, where a command is missing: the command, and the package that has it.
-languages=(python3:python3 go:golang-go node:nodejs npm:npm)
+# To try clients in other languages and to look into the page cache, where a command is missing: the command, and the package
+# that has it.
+commands=(python3:python3 go:golang-go node:nodejs npm:npm fincore:util-linux-extra)
 
 say() { printf 'setup: %s\n' "$*"; }
 die() { printf 'setup: %s\n' "$*" >&2; exit 1; }
@@ -36,18 +37,18 @@ apt_install() {
     as_root env DEBIAN_FRONTEND=noninteractive apt-get install --yes --quiet --no-install-recommends "$@" </dev/null
 }
 
-# What of the languages is missing is worth having.
-want_languages() {
-    local language
-    for language in "${languages[@]}"; do
-        command -v "${language%%:*}" >/dev/null || wanted+=("${language#*:}")
+# What of the commands is missing is worth having.
+want_commands() {
+    local entry
+    for entry in "${commands[@]}"; do
+        command -v "${entry%%:*}" >/dev/null || wanted+=("${entry#*:}")
     done
     python3 -c 'import ensurepip, venv' 2>/dev/null || wanted+=(python3-venv)
 }
 
 install_packages() {
     local missing=() package
-    want_languages
+    want_commands
     for package in "${build[@]}" "${faults[@]}"; do
         is_installed "$package" || missing+=("$package")
     done

@@ -144,6 +144,8 @@ pub struct StorageConfig {
     pub cache_bytes: usize,
     /// Memory for what is not yet in files, in bytes.
     pub memtable_bytes: usize,
+    /// What was written last and is left in the page cache, in bytes. Whoever reads further back reads from the disk.
+    pub page_cache_bytes: usize,
     /// Publishing stops where the disk is fuller than this, in percent.
     pub watermark_percent: u8,
     /// Publishing stops where less than this is free, in bytes.
@@ -196,6 +198,7 @@ impl Default for StorageConfig {
         Self {
             cache_bytes: 64 * 1024 * 1024,
             memtable_bytes: 192 * 1024 * 1024,
+            page_cache_bytes: 256 * 1024 * 1024,
             watermark_percent: 95,
             free_bytes_min: 256 * 1024 * 1024,
             unshipped_bytes_max: 16 * 1024 * 1024 * 1024,

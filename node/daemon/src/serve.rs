@@ -154,6 +154,7 @@ pub(crate) async fn start(config: Config, opened: &mut Vec<Opened>) -> Result<No
     let options = RocksOptions {
         cache_bytes: config.storage.cache_bytes,
         memtable_bytes: config.storage.memtable_bytes,
+        page_cache_bytes: config.storage.page_cache_bytes,
         unsafe_no_sync: config.storage.unsafe_no_sync,
     };
     if options.unsafe_no_sync {

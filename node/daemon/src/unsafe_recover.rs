@@ -80,6 +80,7 @@ fn recover(config: &Config, args: &UnsafeRecoverArgs) -> Result<(), Refused> {
     let options = RocksOptions {
         cache_bytes: config.storage.cache_bytes,
         memtable_bytes: config.storage.memtable_bytes,
+        page_cache_bytes: config.storage.page_cache_bytes,
         unsafe_no_sync: false,
     };
     let rocks = RocksEngine::open(&folder.engine(), &options)?;

@@ -10,6 +10,7 @@
 mod contents;
 mod files;
 mod living;
+mod page_cache;
 mod record;
 mod recovery;
 mod syncing;
@@ -32,6 +33,7 @@ pub use record::{ELSEWHERE, PLACE_BYTES, Place};
 pub(crate) use witness::Witness;
 
 use crate::engine::EngineError;
+use page_cache::Cached;
 use record::{HEAD_BYTES, Head, ITEM_BYTES, Item, KEY_BYTES};
 use recovery::Replay;
 
@@ -51,6 +53,8 @@ const WITNESS: &str = "witness";
 pub struct JournalOptions {
     /// Bytes after which a file is complete.
     pub file_bytes: u64,
+    /// Bytes of what was written last that are left in the page cache.
+    pub page_cache_bytes: u64,
     /// Whether anything is synced. Only tests that must see data lost say no.
     pub sync: bool,
 }
@@ -121,6 +125,7 @@ pub struct Journal {
     length: u64,
     last: u64,
     ended: Vec<u64>,
+    cached: Cached,
 }
 
 impl Journal {
@@ -170,6 +175,7 @@ impl Journal {
             length,
             last,
             ended,
+            cached: Cached::new(options.page_cache_bytes),
         })
     }
 
@@ -259,7 +265,19 @@ impl Journal {
             }
         }
         self.syncing.moved(&self.file, self.last);
+        self.release_pages();
         Ok(())
+    }
+
+    /// Gives as many pages back as were just taken. A file that has gone needs no advice.
+    fn release_pages(&mut self) {
+        self.cached.wrote(self.number, self.at);
+        while let Some(piece) = self.cached.surplus() {
+            let (view, ()) = self.files.view(|| ());
+            if let Ok(file) = self.files.open(&view, piece.file) {
+                piece.release(&file);
+            }
+        }
     }
 
     /// Syncs everything, and gives back what was reserved for more.

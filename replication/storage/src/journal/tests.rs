@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-const SMALL: JournalOptions = JournalOptions { file_bytes: 64 * 1024, sync: true };
+const SMALL: JournalOptions = JournalOptions { file_bytes: 64 * 1024, page_cache_bytes: 0, sync: true };
 
 /// Rows are what was written, as text; values follow from their number.
 struct Store {
@@ -23,7 +23,10 @@ fn value(number: u32) -> Vec<u8> {
 
 impl Store {
     fn new() -> Store {
-        let folder = tempfile::tempdir().expect("a folder");
+        Store::within(tempfile::tempdir().expect("a folder"))
+    }
+
+    fn within(folder: tempfile::TempDir) -> Store {
         let mut store = Store { folder, journal: None, rows: Vec::new(), places: BTreeMap::new() };
         store.open(Position::default()).expect("opens");
         store
@@ -254,6 +257,30 @@ fn of_the_files_that_went_one_is_kept() {
         files.free_spare();
     }
     assert_eq!(store.spares(), 1);
+}
+
+/// Bytes of these files that are in the page cache.
+fn cached_bytes(files: &[PathBuf]) -> u64 {
+    let mut fincore = std::process::Command::new("fincore");
+    let told = fincore.args(["--bytes", "--noheadings", "--output", "RES"]).args(files).output();
+    let told = told.expect("fincore, which `make setup` installs").stdout;
+    String::from_utf8_lossy(&told).lines().map(|line| line.trim().parse::<u64>().expect("a number")).sum()
+}
+
+#[test]
+fn what_was_written_long_ago_leaves_the_page_cache_and_is_read_from_the_disk() {
+    // Beside this program, which is on a disk: temporary files may have nothing but their pages.
+    let program = std::env::current_exe().expect("this program");
+    let mut store =
+        Store::within(tempfile::tempdir_in(program.parent().expect("its folder")).expect("a folder"));
+    (0..200).for_each(|n| store.write(n..n + 1, true));
+    let mut files = store.files();
+    files.pop();
+    let left = cached_bytes(&files);
+    (0..200).for_each(|n| assert_eq!(store.read(n).expect("reads"), value(n)));
+    let read = cached_bytes(&files);
+    // It is advice: a page that the kernel has in hand at that moment stays.
+    assert!(left < read / 10, "{left} bytes were left in the cache; {read} are there once all was read");
 }
 
 /// A sync that is tried again after it failed says yes, whatever was lost.

@@ -17,13 +17,20 @@ pub struct RocksOptions {
     pub cache_bytes: usize,
     /// Bytes of all memtables together.
     pub memtable_bytes: usize,
+    /// Bytes of what was written last that are left in the page cache.
+    pub page_cache_bytes: usize,
     /// Never sync. Only for tests that must see data lost.
     pub unsafe_no_sync: bool,
 }
 
 impl Default for RocksOptions {
     fn default() -> Self {
-        Self { cache_bytes: 64 * MIB, memtable_bytes: 192 * MIB, unsafe_no_sync: false }
+        Self {
+            cache_bytes: 64 * MIB,
+            memtable_bytes: 192 * MIB,
+            page_cache_bytes: 256 * MIB,
+            unsafe_no_sync: false,
+        }
     }
 }
 
@@ -32,7 +39,11 @@ impl RocksOptions {
     /// so this is also what a start after a crash has to read again.
     pub(super) fn journal(&self) -> JournalOptions {
         let file_bytes = (self.memtable_bytes * 2 / 3).clamp(MIB, 128 * MIB) as u64;
-        JournalOptions { file_bytes, sync: !self.unsafe_no_sync }
+        JournalOptions {
+            file_bytes,
+            page_cache_bytes: self.page_cache_bytes as u64,
+            sync: !self.unsafe_no_sync,
+        }
     }
 
     pub(super) fn database(&self) -> Options {
