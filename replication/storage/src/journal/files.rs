@@ -38,7 +38,7 @@ impl Spares {
         Ok(())
     }
 
-    /// Makes one of them the file at `path`: the latest, whose pages are still in memory.
+    /// Makes one of them the file at `path`: the latest, which may still have pages in memory.
     fn reuse(&self, path: &Path) -> bool {
         let spare = self.0.lock().pop_back();
         spare.is_some_and(|spare| std::fs::rename(spare, path).is_ok())
