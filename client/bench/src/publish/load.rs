@@ -198,7 +198,7 @@ impl Lane {
 }
 
 /// Waits for messages in the order of their sending. Without keys they went to one partition, where acks have that
-/// order.
+/// order. With keys a slow partition holds up the look at all behind it, so there each counts when its ack came.
 async fn collect(
     producer: u32,
     mut queue: mpsc::UnboundedReceiver<Sent>,
@@ -214,12 +214,13 @@ async fn collect(
             let outcome = match (&mut sent.delivery).now_or_never() {
                 Some(outcome) => outcome,
                 None => {
-                    let outcome = sent.delivery.await;
+                    let outcome = (&mut sent.delivery).await;
                     now = Instant::now();
                     outcome
                 }
             };
-            settled.note(producer, &plan, (sent.counter, sent.since, sent.bytes), now, &outcome);
+            let at = plan.keys.and_then(|_| sent.delivery.acked_at()).unwrap_or(now);
+            settled.note(producer, &plan, (sent.counter, sent.since, sent.bytes), at, &outcome);
             room.iter().for_each(|room| room.add_permits(1));
         }
         settled.flush(&tally);

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use meridian_model::{LogId, MessageId, Offset};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::Error;
 
@@ -35,6 +36,17 @@ pub struct Delivery {
     number: u32,
     /// Where its waker lies, once it has one.
     place: Option<usize>,
+}
+
+impl Delivery {
+    /// When the producer took the ack in, however much later this is asked: partitions answer in any order, so whoever awaits
+    /// deliveries one after the other sees some late. `None`: not acked yet, or failed.
+    pub fn acked_at(&self) -> Option<std::time::Instant> {
+        match self.fate.outcome.get()? {
+            Outcome::Acked { at, .. } => Some(at.into_std()),
+            Outcome::Failed(_) => None,
+        }
+    }
 }
 
 impl Future for Delivery {
@@ -71,7 +83,7 @@ impl fmt::Debug for Delivery {
 #[derive(Clone, Debug)]
 pub(super) enum Outcome {
     /// Stored, the first one at `base`.
-    Acked { log: LogId, partition: u32, base: u64, duplicate: bool },
+    Acked { log: LogId, partition: u32, base: u64, duplicate: bool, at: Instant },
     /// Not known to be stored, for this reason.
     Failed(Error),
 }
@@ -79,7 +91,7 @@ pub(super) enum Outcome {
 impl Outcome {
     fn of(&self, number: u32) -> Result<Receipt, Error> {
         match self {
-            Outcome::Acked { log, partition, base, duplicate } => {
+            Outcome::Acked { log, partition, base, duplicate, .. } => {
                 let offset = Offset(base + u64::from(number));
                 let id = MessageId { log: *log, offset };
                 Ok(Receipt { id, partition: *partition, offset, duplicate: *duplicate })
@@ -147,12 +159,14 @@ pub(super) struct Waiters {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures::FutureExt;
 
     use super::*;
 
     fn acked() -> Outcome {
-        Outcome::Acked { log: LogId([7; 16]), partition: 2, base: 40, duplicate: false }
+        Outcome::Acked { log: LogId([7; 16]), partition: 2, base: 40, duplicate: false, at: Instant::now() }
     }
 
     #[tokio::test]
@@ -169,6 +183,20 @@ mod tests {
         assert_eq!(early.await.expect("runs").expect("acked").offset, Offset(41));
         assert_eq!(polled.await.expect("acked").offset, Offset(42));
         assert_eq!(late.await.expect("acked").id.offset, Offset(40));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_delivery_tells_when_its_ack_came_and_not_when_it_was_looked_at() {
+        let (promise, failing) = (Promise::new(), Promise::new());
+        let (mut delivery, failed) = (promise.delivery(0), failing.delivery(0));
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(delivery.acked_at(), None);
+        let came = Instant::now().into_std();
+        promise.settle(acked());
+        drop(failing);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        (&mut delivery).await.expect("acked");
+        assert_eq!((delivery.acked_at(), failed.acked_at()), (Some(came), None));
     }
 
     #[tokio::test]

@@ -228,7 +228,10 @@ impl Lane {
             }
         };
         let (partition, base, duplicate) = (self.partition, ack.base_offset, ack.duplicate);
-        self.resolve(outgoing.waiters, Outcome::Acked { log, partition, base, duplicate });
+        self.resolve(
+            outgoing.waiters,
+            Outcome::Acked { log, partition, base, duplicate, at: Instant::now() },
+        );
     }
 }
 
