@@ -44,6 +44,11 @@ impl TailBudget {
     fn exhausted(&self) -> bool {
         self.used_bytes.load(Ordering::Relaxed) > self.bytes_max
     }
+
+    /// The last quarter is for entries that are not applied yet: those are certain to be read.
+    fn is_tight(&self) -> bool {
+        self.used_bytes.load(Ordering::Relaxed) > self.bytes_max / 4 * 3
+    }
 }
 
 #[derive(Default)]
@@ -57,6 +62,8 @@ struct Tail {
     bytes: usize,
     /// Every index below is on disk.
     durable_next: u64,
+    /// Every index below is applied.
+    applied_next: u64,
 }
 
 struct Shared {
@@ -182,13 +189,28 @@ impl LogStore {
     fn flushed(&self, index: u64) {
         let mut tail = self.0.tail.lock();
         tail.durable_next = tail.durable_next.max(index + 1);
-        // What is on disk may leave memory, oldest first.
-        while tail.bytes > TAIL_BYTES_MIN && (tail.bytes > TAIL_BYTES_MAX || self.0.budget.exhausted()) {
-            let durable_next = tail.durable_next;
-            match tail.entries.front() {
-                Some(entry) if entry.log_id.index < durable_next => self.forget_front(&mut tail),
-                _ => break,
+        self.evict(&mut tail);
+    }
+
+    /// The entries through `index` are applied: they are the first to leave memory.
+    pub(crate) fn applied(&self, index: u64) {
+        let mut tail = self.0.tail.lock();
+        tail.applied_next = index + 1;
+        self.evict(&mut tail);
+    }
+
+    /// What is on disk may leave memory, oldest first.
+    fn evict(&self, tail: &mut Tail) {
+        while let Some(index) = tail.entries.front().map(|entry| entry.log_id.index) {
+            let is_too_much = match index < tail.applied_next {
+                true => self.0.budget.is_tight(),
+                false => self.0.budget.exhausted(),
+            };
+            let may_leave = index < tail.durable_next && tail.bytes > TAIL_BYTES_MIN;
+            if !(may_leave && (is_too_much || tail.bytes > TAIL_BYTES_MAX)) {
+                return;
             }
+            self.forget_front(tail);
         }
     }
 

@@ -331,7 +331,9 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
         let mut set = WriteSet::default();
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
+            let index = entry.log_id.index;
             let reply = self.apply_entry(entry, &mut set)?;
+            self.view.log().applied(index);
             if let Some(responder) = responder {
                 responder.send(reply);
             }

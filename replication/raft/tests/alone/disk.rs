@@ -23,6 +23,7 @@ pub(crate) struct HeldDisk {
     held: Mutex<Held>,
     changed: Condvar,
     state_rows_read: AtomicUsize,
+    log_rows_read: AtomicUsize,
 }
 
 impl HeldDisk {
@@ -51,6 +52,11 @@ impl HeldDisk {
     /// Rows of machines that were read so far.
     pub(crate) fn state_rows_read(&self) -> usize {
         self.state_rows_read.load(Ordering::Relaxed)
+    }
+
+    /// Log entries that were read so far.
+    pub(crate) fn log_rows_read(&self) -> usize {
+        self.log_rows_read.load(Ordering::Relaxed)
     }
 
     fn pass(&self, is_held: impl Fn(&Held) -> bool) {
@@ -86,6 +92,9 @@ impl Engine for HeldDisk {
         let found = self.engine.scan(family, range, rows, bytes)?;
         if family == Family::State {
             self.state_rows_read.fetch_add(found.len(), Ordering::Relaxed);
+        }
+        if family == Family::Log {
+            self.log_rows_read.fetch_add(found.len(), Ordering::Relaxed);
         }
         Ok(found)
     }

@@ -10,3 +10,4 @@ mod kept;
 mod partition;
 mod reading;
 mod remains;
+mod tail;

@@ -69,10 +69,15 @@ impl Partition {
 
     /// A new one, in no region.
     pub(crate) async fn new() -> Self {
-        Self::open(Arc::default()).await
+        Self::within(&TailBudget::new(0)).await
     }
 
-    async fn open(disk: Arc<HeldDisk>) -> Self {
+    /// A new one that keeps entries in this memory.
+    pub(crate) async fn within(budget: &Arc<TailBudget>) -> Self {
+        Self::open(Arc::default(), Arc::clone(budget)).await
+    }
+
+    async fn open(disk: Arc<HeldDisk>, budget: Arc<TailBudget>) -> Self {
         let engine: Arc<dyn Engine> = Arc::clone(&disk) as _;
         let (writer, handle) = Writer::new(Arc::clone(&engine));
         std::thread::spawn(move || {
@@ -83,7 +88,7 @@ impl Partition {
         let clocks = ClockBook::new(NODE, Arc::new(Ticking::default()));
         let (book, signs) = (Arc::new(AddressBook::default()), Signs::new(config.silence_max()));
         let links = Links::new(NODE, Arc::new(TcpDial), book, Arc::clone(&clocks), signs, Pace::new(0));
-        let (disk_of_group, budget) = (Disk::pooled(engine), TailBudget::new(0));
+        let disk_of_group = Disk::pooled(engine);
         let parts = GroupParts { writer: handle, disk: disk_of_group, budget, links, clocks, config };
         let identity = GroupIdentity { group: GROUP, history: OWN, replica: REPLICA };
         let group = Group::open(identity, parts).await.expect("opens");
@@ -101,7 +106,7 @@ impl Partition {
         self.group.shutdown().await;
         let disk = Arc::clone(&self.disk);
         drop(self);
-        Self::open(disk).await
+        Self::open(disk, TailBudget::new(0)).await
     }
 
     /// Returns the command's index in the log.
