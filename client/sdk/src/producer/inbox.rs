@@ -94,6 +94,11 @@ impl Outlet {
     pub(super) fn new(inbox: Arc<Inbox>) -> Self {
         Self(inbox)
     }
+
+    /// The shared end, to look at.
+    pub(super) fn shared(&self) -> Arc<Inbox> {
+        Arc::clone(&self.0)
+    }
 }
 
 impl Deref for Outlet {

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
@@ -13,6 +13,7 @@ use super::company::Company;
 use super::delivery::Waiters;
 use super::identity::{Identities, Identity};
 use super::inbox::Outlet;
+use super::line::{Line, Pass};
 use super::link::{Answer, Link, Submission};
 use super::links::Links;
 use super::one_way::Counts;
@@ -35,6 +36,7 @@ pub(super) struct Trunk {
     pub(super) settings: Settings,
     pub(super) identities: Identities,
     pub(super) links: Links,
+    pub(super) line: Arc<Line>,
     /// Free bytes of the buffer.
     pub(super) room: Semaphore,
     /// All bytes of the buffer.
@@ -62,10 +64,10 @@ pub(super) struct Lane {
     pub(super) identity: Identity,
     pub(super) link: Option<Link>,
     pub(super) linked_at: Instant,
-    /// Waits for a place on the stream of `link`.
-    pub(super) turn: Option<BoxFuture<'static, Place>>,
+    /// Waits for a place on the stream of `link`; before that in the producer's line, where everything is full.
+    pub(super) turn: Option<BoxFuture<'static, (Option<Pass>, Place)>>,
     /// What came of it: for a batch that goes now, or for nobody.
-    place: Option<Place>,
+    place: Option<(Option<Pass>, Place)>,
     company: Company,
     /// A batch waits for more messages, and is looked at again then.
     gathers_until: Option<Instant>,
@@ -294,10 +296,16 @@ impl Lane {
     /// Whether a batch that could still grow may go; if not yet, its turn will come.
     fn has_place(&mut self) -> bool {
         if let (None, None, Some(link)) = (&self.place, &self.turn, &self.link) {
-            self.place = link.window.try_enter();
-            if self.place.is_none() {
-                self.turn = Some(Arc::clone(&link.window).enter().boxed());
+            let (window, line) = (&link.window, &self.trunk.line);
+            let in_line = line.is_crowded(self.trunk.room.available_permits()) && window.is_narrowed();
+            if !in_line && let Some(place) = window.try_enter() {
+                self.place = Some((None, place));
+                return true;
             }
+            let (window, inbox) = (Arc::clone(window), self.inbox.shared());
+            let bytes = move || inbox.waiting().pending.first_room_bytes();
+            let pass = OptionFuture::from(in_line.then(|| Arc::clone(line).pass(bytes)));
+            self.turn = Some(async move { (pass.await, window.enter().await) }.boxed());
         }
         self.place.is_some()
     }

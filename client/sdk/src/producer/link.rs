@@ -21,6 +21,7 @@ use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use super::doubt::Doubt;
+use super::line::Pass;
 use super::verdict::Trouble;
 use super::window::{Place, Window};
 use crate::Error;
@@ -39,7 +40,7 @@ pub(super) struct Submission {
     pub(super) opened_at_ms: u64,
     pub(super) answers: mpsc::UnboundedSender<Answer>,
     /// Kept until it is answered, where it could have grown.
-    pub(super) place: Option<Place>,
+    pub(super) place: Option<(Option<Pass>, Place)>,
 }
 
 /// What became of a copy. Every submission gets exactly one.
@@ -132,7 +133,7 @@ struct Outstanding {
     attempt: u64,
     bytes: u64,
     answers: mpsc::UnboundedSender<Answer>,
-    _place: Option<Place>,
+    _place: Option<(Option<Pass>, Place)>,
 }
 
 struct LinkTask {

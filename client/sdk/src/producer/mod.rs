@@ -14,6 +14,7 @@ mod doubt;
 mod identity;
 mod inbox;
 mod lane;
+mod line;
 mod link;
 mod links;
 mod one_way;
@@ -45,6 +46,7 @@ use crate::client::Shared;
 use identity::Identities;
 use inbox::{Inbox, Outlet};
 use lane::{Lane, Trunk};
+use line::Line;
 use links::Links;
 use one_way::Counts;
 use pending::{Sent, Spares};
@@ -83,9 +85,20 @@ impl Producer {
         let room_bytes = settings.buffer_bytes_max.unwrap_or_else(|| settings::buffer_bytes(partitions));
         let room = Semaphore::new(room_bytes);
         let (fenced, spares) = (OnceLock::new(), Spares::new(&settings));
-        let one_way = Counts::default();
-        let trunk =
-            Trunk { shared, topic, settings, identities, links, room, room_bytes, fenced, spares, one_way };
+        let (line, one_way) = (Line::new(room_bytes, settings.delivery_timeout), Counts::default());
+        let trunk = Trunk {
+            shared,
+            topic,
+            settings,
+            identities,
+            links,
+            line,
+            room,
+            room_bytes,
+            fenced,
+            spares,
+            one_way,
+        };
         let inner = Inner {
             trunk: Arc::new(trunk),
             lanes: RwLock::default(),

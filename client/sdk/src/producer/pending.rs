@@ -128,6 +128,11 @@ impl Accumulator {
         }
     }
 
+    /// What the oldest gathering takes of the buffer.
+    pub(super) fn first_room_bytes(&self) -> usize {
+        self.gatherings.front().map_or(0, |gathering| gathering.waiters.room_bytes)
+    }
+
     /// When the oldest message was sent.
     pub(super) fn oldest(&self) -> Option<Instant> {
         self.gatherings.front().map(|gathering| gathering.queued)

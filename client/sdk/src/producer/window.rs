@@ -61,6 +61,11 @@ impl Window {
         Place { window: self, permit: permit.ok().and_then(Result::ok) }
     }
 
+    /// Whether acks have lately taken much longer than at best.
+    pub(super) fn is_narrowed(&self) -> bool {
+        self.size.lock().pace.places < PLACES.1
+    }
+
     /// How long a batch may wait for more messages than it has.
     pub(super) fn patience(&self) -> Duration {
         self.size.lock().pace.patience

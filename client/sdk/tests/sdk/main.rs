@@ -5,6 +5,7 @@ mod consuming;
 mod exactly_once;
 mod fake_cluster;
 mod one_way;
+mod overload;
 mod reading;
 mod refusals;
 mod regional;

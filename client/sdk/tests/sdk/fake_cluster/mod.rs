@@ -71,6 +71,8 @@ pub struct State {
     pub geo: geo::Geo,
     /// How long a question about a topic takes.
     pub distance: std::time::Duration,
+    /// How long a node is busy with each batch of a stream, however small.
+    pub round: std::time::Duration,
     /// A node whose copies lack so many of the last messages.
     pub behind: Option<(u64, u64)>,
 }

@@ -174,6 +174,10 @@ impl PublishService for Node {
                 if unanswered_bytes > 0 && unanswered_bytes + bytes > credit_bytes {
                     node.cluster.with(|state| state.overdrawn += 1);
                 }
+                let round = node.cluster.with(|state| state.round);
+                if !round.is_zero() {
+                    tokio::time::sleep(round).await;
+                }
                 let answer =
                     match node.publish_one(&open.topic, sent.partition, sent.batch, open.accept_redirect) {
                         Outcome::Answer(Ok(ack)) => {
