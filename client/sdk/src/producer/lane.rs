@@ -64,6 +64,8 @@ pub(super) struct Lane {
     pub(super) identity: Identity,
     pub(super) link: Option<Link>,
     pub(super) linked_at: Instant,
+    /// The address that the last link went to, unless it was a detour.
+    pub(super) leader: Option<String>,
     /// Waits for a place on the stream of `link`; before that in the producer's line, where everything is full.
     pub(super) turn: Option<BoxFuture<'static, (Option<Pass>, Place)>>,
     /// What came of it: for a batch that goes now, or for nobody.
@@ -101,6 +103,7 @@ impl Lane {
             identity,
             link: None,
             linked_at: Instant::now(),
+            leader: None,
             turn: None,
             place: None,
             company: Company::new(),

@@ -228,6 +228,8 @@ impl LinkTask {
                     None => abandoned = true,
                 },
                 route = self.doubt.others_say(quiet_since), if !self.outstanding.is_empty() => {
+                    // Only what is out is given up: nobody is to be waiting for a place when others name its leader.
+                    self.window.open();
                     self.give_up_moved(&route);
                 }
             }

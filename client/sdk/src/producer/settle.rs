@@ -118,11 +118,21 @@ impl Lane {
                     // A redirect is followed every other time: the one who gives it may be wrong for long.
                     self.must_ask = node.is_none() || self.backoff.attempts() % 2 == 1;
                 }
+                None if self.backoff.attempts() == 0 && self.has_moved() => {
+                    (at_once, self.must_ask) = (true, false);
+                }
                 None => channels.turn(),
             }
         }
         let pause = self.rest(after);
         self.pause = if at_once { Duration::ZERO } else { pause };
+    }
+
+    /// Whether it is known by now that somebody else leads than the node that was taken for the leader.
+    fn has_moved(&self) -> bool {
+        let route = self.trunk.shared.metadata.cached(&self.trunk.topic);
+        let leader = route.as_ref().and_then(|route| route.leader_address(self.partition));
+        leader.zip(self.leader.as_deref()).is_some_and(|(now, then)| now != then)
     }
 
     /// The next pause. A node's hint counts, up to a quarter of the time that a message has.
@@ -136,6 +146,7 @@ impl Lane {
         match done {
             Done::Linked(Ok(link)) => {
                 self.refused_links = 0;
+                self.leader = (!link.is_detour).then(|| link.address.clone());
                 (self.link, self.linked_at) = (Some(link), Instant::now());
                 // It may have waited for a place on another stream, whose node is gone.
                 self.turn = None;

@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 /// The fewest and the most places of a stream.
-const PLACES: (usize, usize) = (32, 1_024);
+const PLACES: (usize, usize) = (16, 1_024);
 /// How often they are counted anew, and how many acks tell something.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const ACKS_MIN: u32 = 8;
@@ -76,6 +76,17 @@ impl Window {
         let mut size = self.size.lock();
         let used = size.places.saturating_sub(self.free.available_permits());
         size.pace.acked(Instant::now(), took, used);
+        self.resize(&mut size);
+    }
+
+    /// No acks come, so no places become free: everybody gets one.
+    pub(super) fn open(&self) {
+        let mut size = self.size.lock();
+        size.pace.places = PLACES.1;
+        self.resize(&mut size);
+    }
+
+    fn resize(&self, size: &mut Size) {
         let (places, wanted) = (size.places, size.pace.places);
         if wanted > places {
             self.free.add_permits(wanted - places);

@@ -12,7 +12,7 @@ fn flight(key: u64, number: u64) -> Message {
 }
 
 /// A key that leads to this one of so many partitions.
-fn key_of(partition: u32, of: u32) -> String {
+pub(crate) fn key_of(partition: u32, of: u32) -> String {
     let mut keys = (0..).map(|number: u32| number.to_string());
     keys.find(|key| meridian_model::hash::partition_of(key.as_bytes(), of) == partition).expect("a key")
 }

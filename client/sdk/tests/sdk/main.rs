@@ -3,6 +3,7 @@
 mod connecting;
 mod consuming;
 mod exactly_once;
+mod failover;
 mod fake_cluster;
 mod one_way;
 mod overload;

@@ -6,7 +6,6 @@ use meridian_sdk::Message;
 
 use crate::fake_cluster::FakeCluster;
 
-/// No more than the streams have places for: only the line makes anybody wait.
 const PARTITIONS: u32 = 96;
 /// Messages that the buffer holds for each partition.
 const SHARE: u32 = 20;
@@ -39,8 +38,8 @@ async fn batches_grow_beyond_their_share_of_a_full_buffer() {
 
     let each = 5 * BUFFERED / (after - before) as u32;
     println!("{} batches of {each} messages; the buffer holds {SHARE} for each partition", after - before);
-    // With a batch of every partition on its way and the next one half gathered, it is two thirds of the share.
-    assert!(each > SHARE, "{each} messages in a batch");
+    // By places alone half of the partitions have a batch on its way, and the next ones are half gathered: that is the share.
+    assert!(each > SHARE * 4 / 3, "{each} messages in a batch");
     let stored = (0..PARTITIONS).map(|partition| cluster.messages(partition));
     let in_order = stored.filter(|messages| messages.is_sorted_by(|a, b| a.body < b.body));
     assert_eq!(in_order.map(|messages| messages.len()).sum::<usize>(), 150 + 9 * BUFFERED as usize);

@@ -73,6 +73,9 @@ pub struct State {
     pub distance: std::time::Duration,
     /// How long a node is busy with each batch of a stream, however small.
     pub round: std::time::Duration,
+    /// A node that opens no publish stream, and says nothing; how often it was asked to.
+    pub mute: Option<u64>,
+    pub opens_in_vain: u64,
     /// A node whose copies lack so many of the last messages.
     pub behind: Option<(u64, u64)>,
 }

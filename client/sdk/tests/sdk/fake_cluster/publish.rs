@@ -146,6 +146,10 @@ impl PublishService for Node {
         request: Request<Streaming<PublishStreamRequest>>,
     ) -> Result<Response<Self::PublishStreamStream>, Status> {
         self.alive()?;
+        if self.cluster.with(|state| state.mute == Some(self.number)) {
+            self.cluster.with(|state| state.opens_in_vain += 1);
+            return std::future::pending().await;
+        }
         let mut inbound = request.into_inner();
         let (out, answers) = mpsc::unbounded_channel();
         let node = self.clone();

@@ -1,0 +1,87 @@
+//! Where a node that leads many partitions fails, they go to their new leaders together and not one behind the other.
+
+use std::time::Duration;
+
+use meridian_sdk::{Message, Producer};
+
+use crate::exactly_once::key_of;
+use crate::fake_cluster::{FakeCluster, Fault, State};
+
+const PARTITIONS: u32 = 96;
+
+/// The partitions that a node leads at first.
+fn led_by(node: u32) -> impl Iterator<Item = u32> {
+    (node - 1..PARTITIONS).step_by(3)
+}
+
+async fn send_to(producer: &Producer, partitions: impl IntoIterator<Item = u32>) {
+    for partition in partitions {
+        producer.send(Message::new("m").with_key(key_of(partition, PARTITIONS))).await.expect("taken in");
+    }
+}
+
+async fn until(cluster: &FakeCluster, it_is_so: impl Fn(&State) -> bool) {
+    let waiting = async {
+        while !cluster.with(|state| it_is_so(state)) {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), waiting).await.expect("it comes about");
+}
+
+#[tokio::test]
+async fn nobody_waits_for_a_place_on_the_stream_to_a_node_in_doubt() {
+    let cluster = FakeCluster::with_topic(PARTITIONS).await;
+    let producer = cluster.client().await.producer("t").build().await.expect("opened");
+    // Quick acks and then slow ones: the stream has fewer places than partitions.
+    for (round_ms, partitions) in [(0, 1); 20].into_iter().chain([(20, usize::MAX); 2]) {
+        cluster.with(|state| state.round = Duration::from_millis(round_ms));
+        send_to(&producer, led_by(1).take(partitions)).await;
+        producer.flush().await.expect("delivered");
+    }
+    cluster.with(|state| state.round = Duration::ZERO);
+    led_by(1).for_each(|partition| cluster.script(partition, [Fault::Silence]));
+    let (received, lookups) = cluster.with(|state| (state.batches_received, state.lookups));
+    send_to(&producer, led_by(1)).await;
+
+    until(&cluster, |state| state.lookups >= lookups + 3).await;
+    let out = cluster.with(|state| state.batches_received) - received;
+    assert_eq!(out, led_by(1).count() as u64, "only what is out can be given up");
+    led_by(1).for_each(|partition| cluster.move_leader(partition, 2));
+    producer.flush().await.expect("delivered by the new leader");
+}
+
+#[tokio::test]
+async fn who_loses_its_stream_does_not_ask_for_a_leader_that_is_known() {
+    let cluster = FakeCluster::with_topic(PARTITIONS).await;
+    let client = cluster.client().await;
+    let producer = client.producer("t").build().await.expect("opened");
+    send_to(&producer, led_by(1)).await;
+    producer.flush().await.expect("delivered");
+    led_by(1).for_each(|partition| cluster.move_leader(partition, 2));
+    cluster.take_down(1);
+    client.producer("t").build().await.expect("opened, and the topic looked up for all");
+
+    let lookups = cluster.with(|state| state.lookups);
+    for partition in led_by(1) {
+        send_to(&producer, [partition]).await;
+        producer.flush().await.expect("delivered by the new leader");
+    }
+    assert_eq!(cluster.with(|state| state.lookups), lookups);
+}
+
+#[tokio::test]
+async fn a_detour_that_does_not_open_is_not_tried_by_one_partition_after_the_other() {
+    let cluster = FakeCluster::with_topic(PARTITIONS).await;
+    cluster.take_down(3);
+    cluster.with(|state| state.mute = Some(1));
+    let config = cluster.config().with_attempt_timeout(Duration::from_millis(500));
+    let client = meridian_sdk::Client::connect(config).await.expect("up");
+    let producer = client.producer("t").build().await.expect("opened");
+    send_to(&producer, led_by(3)).await;
+
+    until(&cluster, |state| state.opens_in_vain > 0).await;
+    led_by(3).for_each(|partition| cluster.move_leader(partition, 2));
+    producer.flush().await.expect("delivered by the new leader");
+    assert_eq!(cluster.with(|state| state.opens_in_vain), 1);
+}
