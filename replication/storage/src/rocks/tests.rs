@@ -1,5 +1,7 @@
 //! RocksDB keeps the engine's contract, and its damage never goes unnoticed.
 
+use std::collections::BTreeMap;
+
 use super::*;
 use crate::writer::{Durability, Writer};
 
@@ -25,7 +27,6 @@ fn journal_of(folder: &Path) -> Vec<PathBuf> {
 /// A folder as a kill -9 leaves it, a moment after the last write was told: copied while the engine is open.
 fn killed(rows: u32) -> tempfile::TempDir {
     let live = tempfile::tempdir().expect("a folder");
-    let dead = tempfile::tempdir().expect("a folder");
     let engine = Arc::new(open(live.path()).expect("opens"));
     let (writer, handle) = Writer::new(Arc::clone(&engine) as Arc<dyn Engine>);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
@@ -37,13 +38,24 @@ fn killed(rows: u32) -> tempfile::TempDir {
         // The writer is at it once it has done with the last one.
         handle.freeze().await.expect("goes on");
     });
-    for part in ["db", "journal"] {
-        std::fs::create_dir_all(dead.path().join(part)).expect("a folder");
-        for entry in std::fs::read_dir(live.path().join(part)).expect("the folder").flatten() {
-            std::fs::copy(entry.path(), dead.path().join(part).join(entry.file_name())).expect("copies");
-        }
+    (0..100).find_map(|_| as_it_lies(live.path())).expect("the engine's threads come to rest")
+}
+
+/// The files of a folder as they were at one moment. `None`: the engine's own threads changed some while they were
+/// copied, and no kill leaves a list of tables that is newer than the folder.
+fn as_it_lies(live: &Path) -> Option<tempfile::TempDir> {
+    const PARTS: [&str; 2] = ["db", "journal"];
+    let files = || -> Option<BTreeMap<PathBuf, Vec<u8>>> {
+        let entries = PARTS.iter().flat_map(|part| std::fs::read_dir(live.join(part)).expect("the folder"));
+        entries.flatten().map(|entry| Some((entry.path(), std::fs::read(entry.path()).ok()?))).collect()
+    };
+    let seen = files().filter(|seen| files().as_ref() == Some(seen))?;
+    let dead = tempfile::tempdir().expect("a folder");
+    PARTS.iter().for_each(|part| std::fs::create_dir(dead.path().join(part)).expect("a folder"));
+    for (path, bytes) in seen {
+        std::fs::write(dead.path().join(path.strip_prefix(live).expect("in it")), bytes).expect("copies");
     }
-    dead
+    Some(dead)
 }
 
 #[test]
