@@ -182,20 +182,20 @@ fn group_parts(
     clocks: Arc<ClockBook>,
 ) -> GroupParts {
     let budget = TailBudget::new(config.raft.tail_bytes);
-    GroupParts { writer, disk, budget, links, clocks, config: config.timing() }
+    GroupParts { writer, disk, budget, links, clocks, precedence: Arc::default(), config: config.timing() }
 }
 
 /// Who says that this node lives, who notices that others do not, and who sees to replicas at rest.
 fn keep_time(
-    config: &Config,
+    parts: &GroupParts,
     registry: &Arc<Registry>,
     signs: Arc<Signs>,
     release_memory: fn(),
 ) -> [JoinHandle<()>; 3] {
-    let timing = config.timing();
+    let timing = parts.config;
     let heartbeat = Duration::from_millis(timing.heartbeat_ms);
     let metronome = Metronome::new(Arc::clone(registry), heartbeat, timing.lease());
-    let vigil = Vigil::new(Arc::clone(registry), signs);
+    let vigil = Vigil::new(Arc::clone(registry), signs, Arc::clone(&parts.precedence));
     let renewal = Renewal::new(Arc::clone(registry), release_memory);
     [tokio::spawn(metronome.keep()), tokio::spawn(vigil.keep()), tokio::spawn(renewal.keep())]
 }
@@ -235,7 +235,7 @@ impl Node {
             control: Arc::clone(&control),
             links,
             clocks,
-            parts: group_parts,
+            parts: group_parts.clone(),
             founding: Arc::new(Founding::default()),
             may_only_join: parts.may_only_join,
             folder: parts.watched_folder.clone(),
@@ -254,7 +254,7 @@ impl Node {
         let mut tasks = rooms.serve(listeners, &life);
         let metrics = rooms.serve_metrics(&mut tasks).await?;
         tasks.extend(rooms.keep(space(parts.watched_folder), &life));
-        tasks.extend(keep_time(&config, &registry, signs, parts.release_memory));
+        tasks.extend(keep_time(&group_parts, &registry, signs, parts.release_memory));
         tasks.push(rooms.join_cluster(failed));
         Ok(Node {
             own,

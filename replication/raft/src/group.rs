@@ -22,6 +22,7 @@ use crate::log_store::{LogStore, TailBudget};
 use crate::machine_store::MachineStore;
 use crate::network::{GroupNetwork, Links, Standing};
 use crate::origins::frames::FrameQueue;
+use crate::precedence::Precedence;
 use crate::proposer::{ProposeError, Proposer};
 use crate::quiet::{self, Lease, QUIET_SILENCE_MAX, Quiet};
 use crate::timing::GroupConfig;
@@ -52,6 +53,8 @@ pub struct GroupParts {
     pub links: Arc<Links>,
     /// The peers' clocks.
     pub clocks: Arc<ClockBook>,
+    /// Who goes first while there are many elections.
+    pub precedence: Arc<Precedence>,
     /// Timing.
     pub config: GroupConfig,
 }
@@ -87,7 +90,7 @@ impl Group {
         let ends_at = log.last_index();
         let raft = start(identity, &parts, &quiet, log, machine, false).await?;
         let lease = Lease { instance: Instance::new(raft, ends_at), quiet, length: parts.config.lease() };
-        let proposer = Proposer::spawn(lease.clone(), Arc::clone(&view), Arc::clone(&parts.clocks));
+        let proposer = Proposer::spawn(lease.clone(), Arc::clone(&view), &parts);
         let purger = tokio::spawn(purge_after_trims(lease.instance.clone(), trims));
         let (snapshot_in, heard) = (Arc::default(), parking_lot::Mutex::new(tokio::time::Instant::now()));
         let (ticks, frames) = (AtomicBool::new(true), OnceLock::new());

@@ -20,10 +20,12 @@ use meridian_model::{NodeId, UnixMs};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use openraft::raft::ClientWriteResponse;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use crate::clock_book::ClockBook;
+use crate::group::GroupParts;
 use crate::instance::Instance;
+use crate::precedence::Precedence;
 use crate::quiet::Lease;
 use crate::types::{CommandBytes, Reply, TypeConfig};
 use crate::view::GroupView;
@@ -33,6 +35,8 @@ use crate::window::Window;
 const ROUNDS_MAX: usize = 2;
 /// Bytes that are worth a round while another is in flight.
 const SECOND_ROUND_BYTES: usize = 64 * 1024;
+/// Rounds of a new leader that wait for no turn: of what was left unanswered, and of what has gathered since.
+const FIRST_ROUNDS: u32 = 2;
 /// How long a round may wait for a quorum's word. Then its publishers are told that nobody knows; it may still
 /// be applied.
 const ROUND_MAX: Duration = Duration::from_secs(10);
@@ -102,9 +106,11 @@ pub struct Proposer {
 }
 
 impl Proposer {
-    pub(crate) fn spawn(lease: Lease, view: Arc<GroupView>, clocks: Arc<ClockBook>) -> Self {
+    pub(crate) fn spawn(lease: Lease, view: Arc<GroupView>, parts: &GroupParts) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_BATCHES);
-        tokio::spawn(Rounds { lease, view, clocks, last_stamp: UnixMs(0) }.run(waiting));
+        let (clocks, precedence) = (Arc::clone(&parts.clocks), Arc::clone(&parts.precedence));
+        let rounds = Rounds { lease, view, clocks, precedence, last_stamp: UnixMs(0), begun: (0, 0) };
+        tokio::spawn(rounds.run(waiting));
         Self { queue }
     }
 
@@ -130,7 +136,10 @@ struct Rounds {
     lease: Lease,
     view: Arc<GroupView>,
     clocks: Arc<ClockBook>,
+    precedence: Arc<Precedence>,
     last_stamp: UnixMs,
+    /// A term, and how many rounds were begun in it.
+    begun: (u64, u32),
 }
 
 /// What openraft says of an entry.
@@ -157,27 +166,44 @@ impl Rounds {
                 biased;
                 Some(()) = rounds.next(), if !rounds.is_empty() => {}
                 first = waiting.recv(), if next.has_room() => match first {
-                    Some(first) => next.gather(first, &mut waiting),
+                    Some(first) => next.gather(Some(first), &mut waiting),
                     None => break,
                 },
             }
-            if next.is_due(rounds.len())
-                && let Some(round) = self.propose(next.take()).await
-            {
-                rounds.push(round);
+            if next.is_due(rounds.len()) {
+                let turn = self.turn(&next).await;
+                next.gather(None, &mut waiting);
+                if let Some(round) = self.propose(next.take(), turn).await {
+                    rounds.push(round);
+                }
             }
         }
         // Whoever queued them has gone; they are proposed all the same.
         if !next.batches.is_empty()
-            && let Some(round) = self.propose(next.take()).await
+            && let Some(round) = self.propose(next.take(), None).await
         {
             rounds.push(round);
         }
         while rounds.next().await.is_some() {}
     }
 
-    /// Starts one round; the future answers everybody in it.
-    async fn propose(&mut self, mut batch: Vec<Waiting>) -> Option<impl Future<Output = ()> + use<>> {
+    /// Waits while elections go first, where the round is small and its publishers have not just waited for one.
+    async fn turn(&mut self, next: &Gathered) -> Option<OwnedSemaphorePermit> {
+        let term = self.lease.instance.metrics().borrow_watched().current_term;
+        let before = if self.begun.0 == term { self.begun.1 } else { 0 };
+        self.begun = (term, before.saturating_add(1));
+        match before >= FIRST_ROUNDS && next.bytes < SECOND_ROUND_BYTES {
+            true => self.precedence.turn().await,
+            false => None,
+        }
+    }
+
+    /// Starts one round; the future answers everybody in it, and keeps the turn until then.
+    async fn propose(
+        &mut self,
+        mut batch: Vec<Waiting>,
+        turn: Option<OwnedSemaphorePermit>,
+    ) -> Option<impl Future<Output = ()> + use<>> {
         let voters = match voters_of_leader(&self.lease.instance) {
             Ok(voters) => voters,
             Err(error) => {
@@ -200,6 +226,7 @@ impl Rounds {
             return None;
         }
         Some(async move {
+            let _turn = turn;
             let why = match tokio::time::timeout(ROUND_MAX, written).await {
                 Ok(Ok(written)) => return settle(batch, written),
                 Ok(Err(_)) => "the group stopped",
@@ -223,13 +250,11 @@ impl Gathered {
         self.bytes < ROUND_BYTES && self.batches.len() < ENTRY_BATCHES_MAX
     }
 
-    /// This one, and whatever waits behind it.
-    fn gather(&mut self, first: Waiting, waiting: &mut mpsc::Receiver<Waiting>) {
-        let mut more = Some(first);
-        while let Some(one) = more {
+    /// The first one, and whatever waits behind it.
+    fn gather(&mut self, mut first: Option<Waiting>, waiting: &mut mpsc::Receiver<Waiting>) {
+        while let Some(one) = first.take().or_else(|| self.has_room().then(|| waiting.try_recv().ok())?) {
             self.bytes += one.batch.len();
             self.batches.push(one);
-            more = self.has_room().then(|| waiting.try_recv().ok()).flatten();
         }
     }
 

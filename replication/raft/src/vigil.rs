@@ -11,6 +11,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
 use crate::group::Group;
+use crate::precedence::Precedence;
 use crate::registry::Registry;
 use crate::runtime::next_random;
 use crate::signs::Signs;
@@ -25,6 +26,7 @@ const GRAIN: Duration = Duration::from_millis(5);
 pub struct Vigil {
     registry: Arc<Registry>,
     signs: Arc<Signs>,
+    precedence: Arc<Precedence>,
     candidacies: BTreeMap<GroupId, Candidacy>,
     /// Nodes whose leases were ended, since they are gone.
     buried: BTreeSet<NodeId>,
@@ -47,9 +49,9 @@ fn voters(group: &Group) -> BTreeMap<ReplicaId, NodeId> {
 }
 
 impl Vigil {
-    /// A vigil over these groups, by these signs.
-    pub fn new(registry: Arc<Registry>, signs: Arc<Signs>) -> Self {
-        Self { registry, signs, candidacies: BTreeMap::new(), buried: BTreeSet::new() }
+    /// A vigil over these groups, by these signs. It tells `precedence` how many elections there are.
+    pub fn new(registry: Arc<Registry>, signs: Arc<Signs>, precedence: Arc<Precedence>) -> Self {
+        Self { registry, signs, precedence, candidacies: BTreeMap::new(), buried: BTreeSet::new() }
     }
 
     /// Keeps it, for ever.
@@ -81,6 +83,7 @@ impl Vigil {
                 None => drop(self.candidacies.remove(&group.id())),
             }
         }
+        self.precedence.elections(self.candidacies.len());
         for group in standing {
             // A group that has stopped is opened again by its keeper.
             let _ = group.elect().await;

@@ -80,6 +80,8 @@ pub(super) struct Lane {
     pub(super) fenced_by: Option<Option<u32>>,
     /// Ask who leads before connecting.
     pub(super) must_ask: bool,
+    /// It has found its new leader: what gathered meanwhile goes right behind what is sent again.
+    pub(super) catches_up: bool,
     /// Rest so long before the next work.
     pub(super) pause: Duration,
     pub(super) backoff: Backoff,
@@ -112,6 +114,7 @@ impl Lane {
             must_renew: false,
             fenced_by: None,
             must_ask: false,
+            catches_up: false,
             pause: Duration::ZERO,
             backoff: Backoff::brisk(),
             refused_links: 0,
@@ -254,8 +257,9 @@ impl Lane {
     /// Packs one batch if it is time: it is full, or nothing is on its way, it has waited, and it has a place.
     fn freeze(&mut self, now: Instant) -> bool {
         let full = self.inbox.waiting().pending.is_full(&self.trunk.settings);
+        let goes = full || std::mem::take(&mut self.catches_up);
         if self.queue.is_troubled()
-            || !(full || (self.queue.is_empty() && self.has_waited(now) && self.has_place()))
+            || !(goes || (self.queue.is_empty() && self.has_waited(now) && self.has_place()))
         {
             return false;
         }

@@ -119,7 +119,7 @@ impl Lane {
                     self.must_ask = node.is_none() || self.backoff.attempts() % 2 == 1;
                 }
                 None if self.backoff.attempts() == 0 && self.has_moved() => {
-                    (at_once, self.must_ask) = (true, false);
+                    (at_once, self.must_ask, self.catches_up) = (true, false, true);
                 }
                 None => channels.turn(),
             }

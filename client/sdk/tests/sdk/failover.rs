@@ -52,6 +52,22 @@ async fn nobody_waits_for_a_place_on_the_stream_to_a_node_in_doubt() {
 }
 
 #[tokio::test]
+async fn what_has_gathered_goes_to_the_new_leader_right_behind_what_is_sent_again() {
+    let cluster = FakeCluster::with_topic(PARTITIONS).await;
+    let config = cluster.config().with_attempt_timeout(Duration::from_secs(60));
+    let client = meridian_sdk::Client::connect(config).await.expect("up");
+    let producer = client.producer("t").build().await.expect("opened");
+    // Neither the old leader answers the first batch, nor the new one.
+    cluster.script(0, [Fault::Silence, Fault::Silence]);
+    send_to(&producer, [0]).await;
+    until(&cluster, |state| state.batches_received == 1).await;
+    send_to(&producer, [0]).await;
+
+    cluster.move_leader(0, 2);
+    until(&cluster, |state| state.batches_received == 3).await;
+}
+
+#[tokio::test]
 async fn who_loses_its_stream_does_not_ask_for_a_leader_that_is_known() {
     let cluster = FakeCluster::with_topic(PARTITIONS).await;
     let client = cluster.client().await;

@@ -8,6 +8,7 @@ mod foreign;
 mod frames;
 mod kept;
 mod partition;
+mod precedence;
 mod reading;
 mod remains;
 mod tail;

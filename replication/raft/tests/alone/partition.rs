@@ -15,7 +15,7 @@ use meridian_model::{
 };
 use meridian_raft::log_store::TailBudget;
 use meridian_raft::network::{AddressBook, Links, Pace, TcpDial};
-use meridian_raft::{ClockBook, Group, GroupConfig, GroupIdentity, GroupParts, Registry, Signs};
+use meridian_raft::{ClockBook, Group, GroupConfig, GroupIdentity, GroupParts, Precedence, Registry, Signs};
 use meridian_storage::{Disk, Engine, Writer};
 
 use crate::disk::HeldDisk;
@@ -57,6 +57,7 @@ pub(crate) struct Partition {
     pub(crate) disk: Arc<HeldDisk>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) group: Arc<Group>,
+    pub(crate) precedence: Arc<Precedence>,
 }
 
 impl Partition {
@@ -89,7 +90,16 @@ impl Partition {
         let (book, signs) = (Arc::new(AddressBook::default()), Signs::new(config.silence_max()));
         let links = Links::new(NODE, Arc::new(TcpDial), book, Arc::clone(&clocks), signs, Pace::new(0));
         let disk_of_group = Disk::pooled(engine);
-        let parts = GroupParts { writer: handle, disk: disk_of_group, budget, links, clocks, config };
+        let precedence = Arc::<Precedence>::default();
+        let parts = GroupParts {
+            writer: handle,
+            disk: disk_of_group,
+            budget,
+            links,
+            clocks,
+            precedence: Arc::clone(&precedence),
+            config,
+        };
         let identity = GroupIdentity { group: GROUP, history: OWN, replica: REPLICA };
         let group = Group::open(identity, parts).await.expect("opens");
         group.initialize(BTreeMap::from([(REPLICA, NODE)])).await.expect("founded");
@@ -97,7 +107,7 @@ impl Partition {
         registry.insert(Arc::clone(&group));
         until("it leads", || group.is_leader().then_some(())).await;
         group.linearizable(PATIENCE).await.expect("it has applied what there is");
-        Self { disk, registry, group }
+        Self { disk, registry, group, precedence }
     }
 
     /// Stops it, and opens it from its disk.

@@ -1,0 +1,120 @@
+//! Elections go first: while a node has many to hold, few small rounds of its other groups are under way at once.
+//!
+//! Tasks have no priorities, so on busy processors every step of an election waits behind the rounds of all groups that
+//! still have their leader. A small round costs as much as a large one, and one that waits gathers more meanwhile.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+/// So many groups without a leader are worth it.
+const ELECTIONS_MIN: usize = 16;
+/// Small rounds that are under way at once meanwhile.
+const ROUNDS_MAX: usize = 8;
+/// How long it lasts after the elections: publishers have yet to find who won.
+const LASTS_AFTER: Duration = Duration::from_millis(500);
+/// How long it lasts at the most, however many have no leader still: perhaps nobody can win.
+const LASTS_MAX: Duration = Duration::from_secs(2);
+/// Whoever has waited so long goes without a turn: rounds before it may be stuck without a quorum.
+const WAIT_MAX: Duration = Duration::from_millis(400);
+
+/// Who goes first on a node. Shared by its groups.
+pub struct Precedence {
+    turns: Arc<Semaphore>,
+    period: Mutex<Option<Period>>,
+}
+
+/// The time in which elections go first.
+#[derive(Clone, Copy)]
+struct Period {
+    begun: Instant,
+    /// When there last were many.
+    seen: Instant,
+}
+
+impl Default for Precedence {
+    fn default() -> Self {
+        Self { turns: Arc::new(Semaphore::new(ROUNDS_MAX)), period: Mutex::default() }
+    }
+}
+
+impl Precedence {
+    /// So many groups here are waiting for an election now.
+    pub fn elections(&self, count: usize) {
+        if count >= ELECTIONS_MIN {
+            let (mut period, now) = (self.period.lock(), Instant::now());
+            let going_on = period.filter(|period| now < period.seen + LASTS_AFTER);
+            *period = Some(Period { begun: going_on.map_or(now, |period| period.begun), seen: now });
+        }
+    }
+
+    /// Waits until a small round may begin, 0.4 s at the most. What is returned is kept until the round has ended;
+    /// `None`: it goes without a turn. Cancel safe.
+    pub async fn turn(&self) -> Option<OwnedSemaphorePermit> {
+        let period = (*self.period.lock())?;
+        let (now, ends) = (Instant::now(), (period.seen + LASTS_AFTER).min(period.begun + LASTS_MAX));
+        if now >= ends {
+            return None;
+        }
+        let turn = Arc::clone(&self.turns).acquire_owned();
+        tokio::time::timeout_at(ends.min(now + WAIT_MAX), turn).await.ok()?.ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    fn all_turns(precedence: &Precedence) -> Vec<OwnedSemaphorePermit> {
+        std::iter::from_fn(|| precedence.turn().now_or_never().flatten()).collect()
+    }
+
+    async fn waits_for(precedence: &Precedence) -> Duration {
+        let begun = Instant::now();
+        precedence.turn().await;
+        begun.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rounds_take_turns_only_beside_many_elections() {
+        let precedence = Precedence::default();
+        precedence.elections(ELECTIONS_MIN - 1);
+        assert!(matches!(precedence.turn().now_or_never(), Some(None)));
+
+        precedence.elections(ELECTIONS_MIN);
+        let mut taken = all_turns(&precedence);
+        assert_eq!(taken.len(), ROUNDS_MAX);
+        let mut next = precedence.turn().boxed();
+        assert!((&mut next).now_or_never().is_none());
+        taken.pop();
+        assert!(matches!(next.now_or_never(), Some(Some(_))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rounds_that_are_stuck_hold_up_nobody_for_long() {
+        let precedence = Precedence::default();
+        precedence.elections(ELECTIONS_MIN);
+        let _stuck = all_turns(&precedence);
+        assert_eq!(waits_for(&precedence).await, WAIT_MAX);
+        assert_eq!(waits_for(&precedence).await, LASTS_AFTER - WAIT_MAX, "the elections are over");
+        assert_eq!(waits_for(&precedence).await, Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn elections_that_nobody_wins_go_first_once() {
+        let (precedence, begun) = (Precedence::default(), Instant::now());
+        while begun.elapsed() < LASTS_MAX * 5 {
+            precedence.elections(ELECTIONS_MIN);
+            assert_eq!(precedence.turn().await.is_some(), begun.elapsed() < LASTS_MAX);
+            tokio::time::advance(LASTS_AFTER / 5).await;
+        }
+        tokio::time::advance(LASTS_AFTER).await;
+        precedence.elections(ELECTIONS_MIN);
+        assert!(precedence.turn().await.is_some(), "these are new ones");
+    }
+}

@@ -1,0 +1,48 @@
+//! Which rounds wait while elections go first.
+
+use std::time::Duration;
+
+use futures::FutureExt;
+use tokio::time::Instant;
+
+use crate::partition::Partition;
+
+const SMALL_BYTES: usize = 100;
+const LARGE_BYTES: usize = 100 * 1024;
+/// After so long a round goes without a turn.
+const WAIT_MAX: Duration = Duration::from_millis(400);
+
+/// A millisecond takes fifty from now on: a paused clock does not jump while a thread blocks.
+fn slow_the_clock() {
+    tokio::time::pause();
+    tokio::spawn(async {
+        while tokio::task::spawn_blocking(|| std::thread::sleep(Duration::from_millis(50))).await.is_ok() {
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
+    });
+}
+
+#[tokio::test]
+async fn small_rounds_wait_for_a_turn_but_not_large_ones_nor_the_first_of_a_new_leader() {
+    let partition = Partition::new().await;
+    slow_the_clock();
+    let begun = Instant::now();
+    partition.precedence.elections(100);
+    let mut turns: Vec<_> =
+        std::iter::from_fn(|| partition.precedence.turn().now_or_never().flatten()).collect();
+
+    for bytes in [SMALL_BYTES, SMALL_BYTES, LARGE_BYTES] {
+        partition.publish(1, bytes).await;
+    }
+    assert!(begun.elapsed() < WAIT_MAX, "none of these waits");
+
+    let mut small = partition.publish(1, SMALL_BYTES).boxed_local();
+    assert!((&mut small).now_or_never().is_none());
+    for entries in [100, 200] {
+        partition.segments_of(entries).await;
+    }
+    assert_eq!(partition.look(|machine| machine.end()).0, 3, "commands that came later have passed it");
+    turns.pop();
+    small.await;
+    assert!(begun.elapsed() < WAIT_MAX, "it had its turn");
+}
