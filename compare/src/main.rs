@@ -88,7 +88,7 @@ async fn main() -> ExitCode {
             }
             Some(Command::Queues(args)) => Ok((Box::pin(queues::run(args)).await?, "a target was missed")),
             Some(Command::Regions(args)) => Ok((Box::pin(regions::run(args)).await?, "a target was missed")),
-            None => Ok((Box::pin(run(args)).await?, "a load was not sound")),
+            None => Ok((Box::pin(run(args)).await?, "a target was missed, or a load was not sound")),
         }
     };
     let outcome = tokio::select! {
@@ -155,7 +155,7 @@ async fn run(args: Args) -> Result<bool> {
     if lacks_nats {
         eprintln!("\n{NO_NATS}");
     }
-    Ok(report.is_sound())
+    Ok(report.is_sound() && report.is_met())
 }
 
 /// Deletes what runs left that were killed.

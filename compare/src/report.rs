@@ -87,6 +87,11 @@ impl Report {
         self.meridian.iter().all(|(_, load)| load.is_sound())
     }
 
+    /// Whether every ratio that has a target meets it.
+    pub(crate) fn is_met(&self) -> bool {
+        self.ratios.iter().all(|ratio| ratio.met != Some(false))
+    }
+
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
         if let Some(folder) = path.parent() {
             std::fs::create_dir_all(folder)?;
