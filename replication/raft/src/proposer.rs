@@ -1,9 +1,10 @@
 //! From producer batches to Raft entries: what arrives while rounds are in flight goes into the next one.
 //!
-//! Throughput is limited by commit rounds, not by bytes, so batches of all producers of a partition share
-//! entries. Nobody waits for a timer: a batch that finds no round in flight leaves at once. One that finds a round
-//! waits for its end, or until enough has gathered to be worth a second round beside it: as Nagle's algorithm does
-//! with segments (RFC 896), since a small round costs the nodes as much as a large one.
+//! Throughput is limited by commit rounds, not by bytes, so batches of all producers of a partition share entries.
+//! Nobody waits for a timer: a batch that finds no round in flight leaves at once, except while elections go first
+//! (`precedence.rs`). One that finds a round waits for its end, or until enough has gathered to be worth a second
+//! round beside it: as Nagle's algorithm does with segments (RFC 896), since a small round costs the nodes as much
+//! as a large one.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -254,7 +254,8 @@ impl Lane {
         }
     }
 
-    /// Packs one batch if it is time: it is full, or nothing is on its way, it has waited, and it has a place.
+    /// Packs one batch if it is time: it is full; or it has gathered while the leader changed; or nothing is on its
+    /// way, it has waited, and it has a place.
     fn freeze(&mut self, now: Instant) -> bool {
         let full = self.inbox.waiting().pending.is_full(&self.trunk.settings);
         let goes = full || std::mem::take(&mut self.catches_up);
