@@ -52,6 +52,22 @@ pub(crate) async fn until<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> 
     }
 }
 
+/// What the groups of a node share. It reaches no other node.
+pub(crate) fn parts(disk: &Arc<HeldDisk>, budget: Arc<TailBudget>) -> GroupParts {
+    let engine: Arc<dyn Engine> = Arc::clone(disk) as _;
+    let (writer, handle) = Writer::new(Arc::clone(&engine));
+    std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.expect("a runtime").block_on(writer.run());
+    });
+    let config = GroupConfig { heartbeat_ms: 100, election_ms_min: 200, election_ms_max: 300 };
+    let clocks = ClockBook::new(NODE, Arc::new(Ticking::default()));
+    let (book, signs) = (Arc::new(AddressBook::default()), Signs::new(config.silence_max()));
+    let links = Links::new(NODE, Arc::new(TcpDial), book, Arc::clone(&clocks), signs, Pace::new(0));
+    let (disk, precedence) = (Disk::pooled(engine), Arc::default());
+    GroupParts { writer: handle, disk, budget, links, clocks, precedence, config }
+}
+
 /// A partition that runs, and its disk.
 pub(crate) struct Partition {
     pub(crate) disk: Arc<HeldDisk>,
@@ -79,27 +95,8 @@ impl Partition {
     }
 
     async fn open(disk: Arc<HeldDisk>, budget: Arc<TailBudget>) -> Self {
-        let engine: Arc<dyn Engine> = Arc::clone(&disk) as _;
-        let (writer, handle) = Writer::new(Arc::clone(&engine));
-        std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.expect("a runtime").block_on(writer.run());
-        });
-        let config = GroupConfig { heartbeat_ms: 100, election_ms_min: 200, election_ms_max: 300 };
-        let clocks = ClockBook::new(NODE, Arc::new(Ticking::default()));
-        let (book, signs) = (Arc::new(AddressBook::default()), Signs::new(config.silence_max()));
-        let links = Links::new(NODE, Arc::new(TcpDial), book, Arc::clone(&clocks), signs, Pace::new(0));
-        let disk_of_group = Disk::pooled(engine);
-        let precedence = Arc::<Precedence>::default();
-        let parts = GroupParts {
-            writer: handle,
-            disk: disk_of_group,
-            budget,
-            links,
-            clocks,
-            precedence: Arc::clone(&precedence),
-            config,
-        };
+        let parts = parts(&disk, budget);
+        let precedence = Arc::clone(&parts.precedence);
         let identity = GroupIdentity { group: GROUP, history: OWN, replica: REPLICA };
         let group = Group::open(identity, parts).await.expect("opens");
         group.initialize(BTreeMap::from([(REPLICA, NODE)])).await.expect("founded");

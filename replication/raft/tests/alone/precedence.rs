@@ -1,11 +1,16 @@
-//! Which rounds wait while elections go first.
+//! When elections go first, and which rounds wait meanwhile.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use meridian_model::{GroupId, NodeId, ReplicaId};
+use meridian_raft::log_store::TailBudget;
+use meridian_raft::{Group, GroupIdentity, Registry, Signs, Vigil};
 use tokio::time::Instant;
 
-use crate::partition::Partition;
+use crate::partition::{OWN, Partition, parts, until};
 
 const SMALL_BYTES: usize = 100;
 const LARGE_BYTES: usize = 100 * 1024;
@@ -45,4 +50,24 @@ async fn small_rounds_wait_for_a_turn_but_not_large_ones_nor_the_first_of_a_new_
     turns.pop();
     small.await;
     assert!(begun.elapsed() < WAIT_MAX, "it had its turn");
+}
+
+#[tokio::test]
+async fn elections_go_first_once_a_node_is_lost_and_many_groups_have_no_leader() {
+    let (parts, registry) = (parts(&Arc::default(), TailBudget::new(0)), Arc::<Registry>::default());
+    let voters: BTreeMap<_, _> = (1..=3).map(|id| (ReplicaId(id), NodeId(id))).collect();
+    for group in (1..=20).map(GroupId) {
+        let identity = GroupIdentity { group, history: OWN, replica: ReplicaId(1) };
+        let group = Group::open(identity, parts.clone()).await.expect("opens");
+        group.initialize(voters.clone()).await.expect("founded");
+        registry.insert(group);
+    }
+    // Whoever was heard of is silent for too long at once.
+    let signs = Signs::new(Duration::ZERO);
+    signs.heard(NodeId(2));
+    let turn = || parts.precedence.turn().now_or_never().flatten();
+    assert!(turn().is_none(), "nobody keeps the vigil yet");
+
+    tokio::spawn(Vigil::new(registry, signs, Arc::clone(&parts.precedence)).keep());
+    drop(until("rounds take turns", turn).await);
 }
