@@ -144,7 +144,8 @@ pub struct StorageConfig {
     pub cache_bytes: usize,
     /// Memory for what is not yet in files, in bytes.
     pub memtable_bytes: usize,
-    /// What was written last and is left in the page cache, in bytes. Whoever reads further back reads from the disk.
+    /// What was written last and is left in the page cache, in bytes. Whoever reads further back reads from the disk,
+    /// and leaves a quarter as much there.
     pub page_cache_bytes: usize,
     /// Publishing stops where the disk is fuller than this, in percent.
     pub watermark_percent: u8,

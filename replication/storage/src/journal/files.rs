@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
+use super::page_cache::Cached;
 use super::record::Place;
 use crate::engine::EngineError;
 
@@ -80,11 +81,12 @@ pub struct Files {
     known: RwLock<Arc<Known>>,
     spares: Arc<Spares>,
     open: Mutex<VecDeque<(u64, Arc<File>)>>,
+    cached: Mutex<Cached>,
 }
 
 impl Files {
-    /// Those that lie in `folder`.
-    pub(super) fn find(folder: &Path) -> io::Result<Files> {
+    /// Those that lie in `folder`. So many bytes of what is written to them stay in the page cache.
+    pub(super) fn find(folder: &Path, page_cache_bytes: u64) -> io::Result<Files> {
         let (mut known, spares) = (Known::new(), Arc::<Spares>::default());
         for entry in std::fs::read_dir(folder)? {
             let path = entry?.path();
@@ -94,8 +96,8 @@ impl Files {
                 spares.0.lock().push_back(path);
             }
         }
-        let open = Mutex::new(VecDeque::new());
-        Ok(Files { folder: folder.to_path_buf(), known: RwLock::new(Arc::new(known)), spares, open })
+        let (open, cached) = (Mutex::default(), Mutex::new(Cached::new(page_cache_bytes)));
+        Ok(Files { folder: folder.to_path_buf(), known: RwLock::new(Arc::new(known)), spares, open, cached })
     }
 
     /// Makes the file of this number, and makes its name last. It may hold something of another one.
@@ -186,9 +188,27 @@ impl Files {
             io::ErrorKind::UnexpectedEof => damaged("the file ends before".into()),
             _ => EngineError::Io(error.to_string()),
         })?;
+        self.cached.lock().read(place);
+        self.release_pages();
         match crc32c::crc32c(&value) == place.crc {
             true => Ok(Bytes::from(value)),
             false => Err(damaged("other bytes than were written".into())),
+        }
+    }
+
+    /// A file was written up to `end`.
+    pub(super) fn wrote(&self, number: u64, end: u64) {
+        self.cached.lock().wrote(number, end);
+        self.release_pages();
+    }
+
+    /// Gives as many pages back as were just taken, with nothing locked. A file that has gone needs no advice.
+    fn release_pages(&self) {
+        for piece in std::iter::from_fn(|| self.cached.lock().surplus()) {
+            let (view, ()) = self.view(|| ());
+            if let Ok(file) = self.open(&view, piece.file) {
+                piece.release(&file);
+            }
         }
     }
 

@@ -33,7 +33,6 @@ pub use record::{ELSEWHERE, PLACE_BYTES, Place};
 pub(crate) use witness::Witness;
 
 use crate::engine::EngineError;
-use page_cache::Cached;
 use record::{HEAD_BYTES, Head, ITEM_BYTES, Item, KEY_BYTES};
 use recovery::Replay;
 
@@ -53,7 +52,7 @@ const WITNESS: &str = "witness";
 pub struct JournalOptions {
     /// Bytes after which a file is complete.
     pub file_bytes: u64,
-    /// Bytes of what was written last that are left in the page cache.
+    /// Bytes of what was written last that are left in the page cache. Readers further behind keep a quarter as much.
     pub page_cache_bytes: u64,
     /// Whether anything is synced. Only tests that must see data lost say no.
     pub sync: bool,
@@ -125,7 +124,6 @@ pub struct Journal {
     length: u64,
     last: u64,
     ended: Vec<u64>,
-    cached: Cached,
 }
 
 impl Journal {
@@ -142,7 +140,7 @@ impl Journal {
         apply: impl FnMut(&[u8]) -> Result<(), EngineError>,
     ) -> Result<Journal, EngineError> {
         std::fs::create_dir_all(folder).map_err(io_error)?;
-        let files = Files::find(folder).map_err(io_error)?;
+        let files = Files::find(folder, options.page_cache_bytes).map_err(io_error)?;
         let witness = Witness::open(&folder.join(WITNESS))?;
         let mut living = Living::default();
         for (file, summary) in summaries.iter().filter(|(file, _)| *file < stored.file) {
@@ -175,7 +173,6 @@ impl Journal {
             length,
             last,
             ended,
-            cached: Cached::new(options.page_cache_bytes),
         })
     }
 
@@ -265,19 +262,8 @@ impl Journal {
             }
         }
         self.syncing.moved(&self.file, self.last);
-        self.release_pages();
+        self.files.wrote(self.number, self.at);
         Ok(())
-    }
-
-    /// Gives as many pages back as were just taken. A file that has gone needs no advice.
-    fn release_pages(&mut self) {
-        self.cached.wrote(self.number, self.at);
-        while let Some(piece) = self.cached.surplus() {
-            let (view, ()) = self.files.view(|| ());
-            if let Ok(file) = self.files.open(&view, piece.file) {
-                piece.release(&file);
-            }
-        }
     }
 
     /// Syncs everything, and gives back what was reserved for more.

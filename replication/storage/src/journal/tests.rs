@@ -26,6 +26,12 @@ impl Store {
         Store::within(tempfile::tempdir().expect("a folder"))
     }
 
+    /// Beside this program: temporary files may have nothing but their pages.
+    fn on_a_disk() -> Store {
+        let program = std::env::current_exe().expect("this program");
+        Store::within(tempfile::tempdir_in(program.parent().expect("its folder")).expect("a folder"))
+    }
+
     fn within(folder: tempfile::TempDir) -> Store {
         let mut store = Store { folder, journal: None, rows: Vec::new(), places: BTreeMap::new() };
         store.open(Position::default()).expect("opens");
@@ -269,10 +275,7 @@ fn cached_bytes(files: &[PathBuf]) -> u64 {
 
 #[test]
 fn what_was_written_long_ago_leaves_the_page_cache_and_is_read_from_the_disk() {
-    // Beside this program, which is on a disk: temporary files may have nothing but their pages.
-    let program = std::env::current_exe().expect("this program");
-    let mut store =
-        Store::within(tempfile::tempdir_in(program.parent().expect("its folder")).expect("a folder"));
+    let mut store = Store::on_a_disk();
     (0..200).for_each(|n| store.write(n..n + 1, true));
     let mut files = store.files();
     files.pop();
@@ -281,6 +284,23 @@ fn what_was_written_long_ago_leaves_the_page_cache_and_is_read_from_the_disk() {
     let read = cached_bytes(&files);
     // It is advice: a page that the kernel has in hand at that moment stays.
     assert!(left < read / 10, "{left} bytes were left in the cache; {read} are there once all was read");
+}
+
+#[test]
+fn a_reader_far_behind_leaves_little_in_the_page_cache() {
+    let mut store = Store::on_a_disk();
+    let journal = store.journal.as_mut().expect("open");
+    let batch = vec![7; SMALL.file_bytes as usize];
+    let mut places = Vec::new();
+    for number in 0..100_u128 {
+        let mut draft = journal.begin(1).expect("begins");
+        places.push(draft.put(number.to_be_bytes(), [&batch, &[]]));
+        journal.commit(draft, b"rows").expect("writes");
+    }
+    let (view, ()) = journal.files().view(|| ());
+    places.iter().for_each(|place| assert!(journal.files().read(&view, place).expect("reads") == batch));
+    let (left, read) = (cached_bytes(&store.files()), (places.len() * batch.len()) as u64);
+    assert!(left < read / 10, "{left} bytes were left in the cache of {read} that were read");
 }
 
 /// A sync that is tried again after it failed says yes, whatever was lost.

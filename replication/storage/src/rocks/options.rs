@@ -17,7 +17,7 @@ pub struct RocksOptions {
     pub cache_bytes: usize,
     /// Bytes of all memtables together.
     pub memtable_bytes: usize,
-    /// Bytes of what was written last that are left in the page cache.
+    /// Bytes of what was written last that are left in the page cache. Readers further behind keep a quarter as much.
     pub page_cache_bytes: usize,
     /// Never sync. Only for tests that must see data lost.
     pub unsafe_no_sync: bool,
