@@ -6,6 +6,7 @@
 pub mod batch;
 pub mod chain;
 pub mod clock;
+pub mod feature;
 pub mod hash;
 pub mod home;
 pub mod id;

@@ -73,7 +73,12 @@ impl Failure {
                 Code::OutOfRange | Code::InvalidArgument => ErrorReason::InvalidArgument,
                 _ => ErrorReason::Internal,
             };
-            Failure::new(reason, status.message())
+            match (status.code(), status.message()) {
+                (Code::Unimplemented, "") => {
+                    Failure::new(reason, "the node does not serve this call: it runs an older release, or this is another of its listeners")
+                }
+                (_, message) => Failure::new(reason, message),
+            }
         })
     }
 

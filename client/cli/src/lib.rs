@@ -18,6 +18,7 @@ mod table;
 mod tenant;
 mod topic;
 pub mod units;
+mod upgrade;
 
 use std::process::ExitCode;
 
@@ -65,6 +66,9 @@ pub enum ClientCommand {
     Decommission(node::NodeArgs),
     /// Show the cluster, its nodes and its topics
     Status(status::StatusArgs),
+    /// Show the feature level of the cluster, and finalize an upgrade
+    #[command(subcommand)]
+    Upgrade(upgrade::UpgradeCommand),
 }
 
 /// Runs a command on the standard streams. Errors are printed, in words or as JSON, and become the exit code.
@@ -107,5 +111,6 @@ async fn execute(command: ClientCommand, global: &GlobalArgs, console: &mut Cons
         ClientCommand::Drain(args) => node::drain(args, &client, global, console).await,
         ClientCommand::Decommission(args) => node::decommission(args, &client, global, console).await,
         ClientCommand::Status(args) => status::run(args, &client, global, console).await,
+        ClientCommand::Upgrade(command) => upgrade::run(command, &client, global, console).await,
     }
 }

@@ -8,7 +8,7 @@ use meridian_sdk::{Client, Error};
 use serde_json::{Value, json};
 
 use crate::table::{list, optional, render};
-use crate::{Console, Failure, GlobalArgs, topic, units};
+use crate::{Console, Failure, GlobalArgs, topic, units, upgrade};
 
 /// How long the topics may take before the rest is shown without them.
 const TOPICS_PATIENCE: Duration = Duration::from_secs(5);
@@ -29,7 +29,14 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let cluster = client.admin().get_cluster(args.groups).await?;
     // Without a quorum the nodes are still worth showing.
-    let topics = match tokio::time::timeout(TOPICS_PATIENCE, topics(client)).await {
+    let admin = client.admin();
+    let (topics, levels) = tokio::join!(
+        tokio::time::timeout(TOPICS_PATIENCE, topics(client)),
+        tokio::time::timeout(TOPICS_PATIENCE, admin.upgrade_status()),
+    );
+    // A node that predates feature levels refuses the question, and the rest of its status still holds.
+    let levels = levels.ok().and_then(Result::ok);
+    let topics = match topics {
         Ok(Ok(topics)) => Some(topics),
         Ok(Err(error)) => {
             console.warn(global.output, &format!("the topics are not known: {error}"));
@@ -40,8 +47,12 @@ pub(crate) async fn run(
             None
         }
     };
-    let human = describe(&cluster, topics.as_deref(), args.groups);
+    let mut human = describe(&cluster, topics.as_deref(), args.groups);
+    if let Some(levels) = levels.as_ref().filter(|levels| levels.feature_level < levels.latest_level) {
+        human += &format!("\n{}", upgrade::summary(levels));
+    }
     let mut json = to_json(&cluster);
+    json["upgrade"] = levels.as_ref().map_or(Value::Null, upgrade::to_json);
     json["topics"] = topics.map_or(Value::Null, |topics| topics.iter().map(topic::to_json).collect());
     if args.groups {
         json["groups"] = cluster.groups.iter().map(group_json).collect();

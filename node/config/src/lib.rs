@@ -9,6 +9,7 @@ mod tls;
 
 use std::path::{Path, PathBuf};
 
+use meridian_model::feature::{FeatureLevel, LevelRange};
 use meridian_raft::GroupConfig;
 use serde::{Deserialize, Serialize};
 
@@ -74,6 +75,10 @@ pub struct ClusterConfig {
     pub name: String,
     /// The nodes that found the cluster: the same list on each of them.
     pub nodes: Vec<FounderConfig>,
+    /// The feature level at which a new cluster starts. Absent: the highest that all seed nodes support. It has no
+    /// effect on a cluster that exists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub initial_feature_level: Option<FeatureLevel>,
 }
 
 /// `[[cluster.nodes]]`
@@ -270,6 +275,9 @@ impl Config {
         }
         if let Err(error) = meridian_model::name::check("cluster.name", &self.cluster.name) {
             return wrong("cluster.name", error.to_string());
+        }
+        if self.cluster.initial_feature_level.is_some_and(|level| !LevelRange::SUPPORTED.contains(level)) {
+            return wrong("cluster.initial_feature_level", format!("must be {}", LevelRange::SUPPORTED));
         }
         let raft = self.raft;
         // A replica stands by its own timer after the lease and this: after more than two heartbeats.

@@ -11,6 +11,7 @@ use meridian_machine::command::CommandError;
 use meridian_machine::control::{
     ControlChange, ControlCommand, ControlDone, ControlMachine, ControlRefusal, ControlReply,
 };
+use meridian_model::feature::{FeatureLevel, LevelRange};
 use meridian_model::{GroupId, NodeId, UnixMs};
 use meridian_proto::internal as pb;
 use meridian_raft::network::Links;
@@ -103,6 +104,25 @@ impl ControlPlane {
             let (voters, learners) = group.members();
             voters.len() + learners.len()
         })
+    }
+
+    /// The cluster's feature level as far as this node knows it. It may lag, and never runs ahead.
+    pub fn feature_level(&self) -> FeatureLevel {
+        self.look(ControlMachine::feature_level).unwrap_or(FeatureLevel::BASE).max(self.links.feature_level())
+    }
+
+    /// Refuses a change that some node may not be able to apply.
+    fn check_level(&self, change: &ControlChange) -> Result<(), ControlRefusal> {
+        let (needed, level) = (change.feature_level(), self.feature_level());
+        match needed <= level {
+            true => Ok(()),
+            false => Err(ControlRefusal::Conflict {
+                why: format!(
+                    "this change needs feature level {needed} and the cluster is at {level}: run `meridian upgrade \
+                     finalize`"
+                ),
+            }),
+        }
     }
 
     /// Whether this node leads the control group.
@@ -198,7 +218,7 @@ impl ControlPlane {
     pub async fn propose_here(&self, change: ControlChange) -> Result<ControlReply, ProposeError> {
         let group = self.group().ok_or(ProposeError::NotLeader { leader: None })?;
         if group.is_leader()
-            && let Err(refusal) = self.judge(&group, &change)
+            && let Err(refusal) = self.check_level(&change).and_then(|()| self.judge(&group, &change))
         {
             let index = group.view().applied().index.unwrap_or(0);
             return Ok(ControlReply { index, result: Err(refusal) });
@@ -217,7 +237,10 @@ impl ControlPlane {
         &self,
         request: pb::ProposeControlRequest,
     ) -> Result<pb::ProposeControlResponse, tonic::Status> {
-        request.member_of.as_ref().map_or(Ok(()), |other| self.admit(other))?;
+        if let Some(other) = &request.member_of {
+            self.admit(other)?;
+            self.links.admit_levels(LevelRange::from_wire(other.level_min, other.level_max))?;
+        }
         let change = match Command::decode(request.command) {
             Ok(Command::Control(command)) => command.change,
             Ok(Command::Partition(_)) => {

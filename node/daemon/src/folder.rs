@@ -1,6 +1,7 @@
 //! The data folder: whose it is, which format it has, and what happens when it is damaged.
 
 mod aside;
+mod format;
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -12,9 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use aside::{finish_quarantine, forget, quarantine_number};
 pub use aside::{is_rejoining, new_quarantine, note_rejoining, quarantines, replaced_through};
+use format::BASE_FORMAT;
+pub use format::FORMAT;
+pub(crate) use format::{format_level, raise_format};
 
-/// The format this build writes. It also reads 1, which has no journal, and makes 2 of it.
-pub const FORMAT: u32 = 2;
 const IDENTITY: &str = "meridian.json";
 const CONDEMNED: &str = "CONDEMNED";
 
@@ -120,9 +122,9 @@ impl DataFolder {
         let (incarnation, may_only_join) = match fs::read(&file) {
             Ok(bytes) => {
                 let (identity, incarnation) = check(&file, &bytes, node, cluster)?;
-                if identity.format < FORMAT {
+                if identity.format < BASE_FORMAT {
                     // Before anything is written that earlier builds can't read.
-                    write(path, &Identity { format: FORMAT, ..identity.clone() }).map_err(io)?;
+                    write(path, &Identity { format: BASE_FORMAT, ..identity.clone() }).map_err(io)?;
                 }
                 (incarnation, identity.may_only_join)
             }
@@ -235,7 +237,7 @@ fn found(
     may_only_join: bool,
 ) -> Result<Incarnation, FolderError> {
     let (cluster, life) = (cluster.to_string(), incarnation.to_string());
-    let identity = Identity { format: FORMAT, node, cluster, incarnation: life, may_only_join };
+    let identity = Identity { format: BASE_FORMAT, node, cluster, incarnation: life, may_only_join };
     write(path, &identity).map_err(|error| FolderError::Io { path: path.to_path_buf(), error })?;
     Ok(incarnation)
 }

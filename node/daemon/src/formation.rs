@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use meridian_config::Config;
 use meridian_machine::control::{ControlChange, ControlDone, ControlRefusal};
+use meridian_model::feature::{FeatureLevel, LevelRange};
 use meridian_model::topology::{NodeAddresses, NodeRecord};
 use meridian_model::{ClusterId, GroupId, Incarnation, LogId, NodeId, ReplicaId};
 use meridian_raft::{Group, GroupIdentity, GroupParts, Registry};
@@ -83,8 +84,8 @@ pub(crate) struct Formation {
 enum Seen {
     /// Somebody is in a cluster.
     Cluster,
-    /// Every founder is new, in these lives.
-    AllNew(BTreeMap<NodeId, Incarnation>),
+    /// Every founder is new, in these lives, and supports this feature level.
+    AllNew(BTreeMap<NodeId, Incarnation>, FeatureLevel),
     /// Not everybody answered, or somebody founds with another life of this node.
     Wait(String),
 }
@@ -100,7 +101,7 @@ impl Formation {
         loop {
             match self.probe_all().await {
                 Seen::Cluster => return self.join().await,
-                Seen::AllNew(founders) => return self.found(founders).await,
+                Seen::AllNew(founders, level) => return self.found(founders, level).await,
                 Seen::Wait(why) if why != said => {
                     tracing::info!(why, "waiting for the cluster");
                     said = why;
@@ -118,6 +119,7 @@ impl Formation {
     async fn probe_all(&self) -> Seen {
         let mut founders = BTreeMap::from([(self.own, self.incarnation)]);
         let mut missing = Vec::new();
+        let mut level = self.config.cluster.initial_feature_level.unwrap_or(FeatureLevel::LATEST);
         let others =
             self.config.cluster.nodes.iter().map(|node| NodeId(node.id)).filter(|node| *node != self.own);
         let answers = others.map(|node| async move { (node, self.prober.ask(node).await) });
@@ -132,6 +134,7 @@ impl Formation {
             if !answer.cluster_id.is_empty() {
                 return Seen::Cluster;
             }
+            level = level.min(LevelRange::from_wire(answer.level_min, answer.level_max).max);
             let known_as = answer.founders.get(&self.own.0).and_then(|bytes| incarnation_of(bytes));
             if known_as.is_some_and(|known| known != self.incarnation) {
                 missing.push(format!("{node} founds a cluster with an earlier disk of this node"));
@@ -147,7 +150,7 @@ impl Formation {
             return Seen::Wait(why.into());
         }
         match missing.is_empty() && self.is_founder() {
-            true => Seen::AllNew(founders),
+            true => Seen::AllNew(founders, level),
             false if missing.is_empty() => {
                 Seen::Wait("this node is no founder, and there is no cluster yet".into())
             }
@@ -165,7 +168,7 @@ impl Formation {
         Ok(group)
     }
 
-    async fn found(&self, founders: BTreeMap<NodeId, Incarnation>) -> Result<(), std::io::Error> {
+    async fn found(&self, founders: BTreeMap<NodeId, Incarnation>, level: FeatureLevel) -> Result<(), std::io::Error> {
         *self.founding.founders.lock() = founders.clone();
         let group = self.open(ReplicaId(self.own.0)).await?;
         if founders.keys().next() == Some(&self.own) {
@@ -187,8 +190,11 @@ impl Formation {
                 control_replica: ReplicaId(node.id),
             })
         });
-        let form =
-            ControlChange::Form { cluster, name: self.config.cluster.name.clone(), nodes: records.collect() };
+        let (name, nodes) = (self.config.cluster.name.clone(), records.collect());
+        let form = match level {
+            FeatureLevel::BASE => ControlChange::Form { cluster, name, nodes },
+            level => ControlChange::FormAtLevel { cluster, name, nodes, level },
+        };
         // Whoever was elected forms the cluster; the others see it formed.
         loop {
             if self.control.look(|machine| machine.cluster_id().is_some()) == Some(true) {

@@ -21,6 +21,7 @@ mod rooms;
 mod routes;
 mod server;
 mod services;
+mod storage_format;
 pub mod telemetry;
 mod timed;
 pub mod tls;

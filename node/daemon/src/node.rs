@@ -24,6 +24,7 @@ use crate::keeper::{self, DiskSpace, Endless, FileSystem};
 use crate::listen::{Bound, Listen};
 use crate::rooms::{Listeners, Rooms};
 use crate::server::Life;
+use crate::storage_format::StorageFormat;
 use crate::tls::{Tls, TlsError};
 use crate::writer_thread;
 
@@ -212,6 +213,7 @@ impl Node {
         let secured = tls.as_ref().map(|tls| Arc::new(TlsDial::new(Arc::clone(tls) as _)) as Arc<dyn Dial>);
         let dial = secured.unwrap_or(parts.dial);
         let addresses = advertised(&config.listen, &listeners);
+        let format = StorageFormat::open(parts.disk.clone(), parts.watched_folder.clone()).await?;
         writer_thread::start(parts.writer, parts.writer_thread).map_err(NodeError::Control)?;
         let clocks = ClockBook::new(own, Arc::clone(&parts.clock));
         let book = founders(&config);
@@ -237,6 +239,7 @@ impl Node {
             clocks,
             parts: group_parts.clone(),
             founding: Arc::new(Founding::default()),
+            format: Arc::new(format),
             may_only_join: parts.may_only_join,
             folder: parts.watched_folder.clone(),
             comparison: Arc::clone(&comparison),

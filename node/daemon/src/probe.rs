@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_model::feature::{FeatureLevel, LevelRange};
 use meridian_model::{GroupId, Incarnation, NodeId};
 use meridian_proto::internal as pb;
 use meridian_raft::network::Links;
@@ -41,14 +42,31 @@ impl Prober {
         self.ask_for(node, false).await
     }
 
+    /// The feature levels that a node's binary supports. With `prepare`, the node first raises its storage format.
+    pub(crate) async fn levels(&self, node: NodeId, prepare: Option<FeatureLevel>) -> Result<LevelRange, String> {
+        let prepare_level = prepare.map_or(0, |level| level.0);
+        let answer = self.send(node, pb::ProbeRequest { prepare_level, ..self.request() }).await?;
+        match answer.node == node.0 {
+            true => Ok(LevelRange::from_wire(answer.level_min, answer.level_max)),
+            false => Err(format!("node {} answered at its address", answer.node)),
+        }
+    }
+
     async fn ask_for(&self, node: NodeId, with_groups: bool) -> Result<pb::ProbeResponse, String> {
-        let mut client = self.links.client(node).map_err(|error| error.to_string())?;
-        let request = pb::ProbeRequest {
+        self.send(node, pb::ProbeRequest { with_groups, ..self.request() }).await
+    }
+
+    fn request(&self) -> pb::ProbeRequest {
+        pb::ProbeRequest {
             from_node: self.own.0,
             cluster_name: self.cluster_name.clone(),
             incarnation: self.incarnation.0.to_vec().into(),
-            with_groups,
-        };
+            ..Default::default()
+        }
+    }
+
+    async fn send(&self, node: NodeId, request: pb::ProbeRequest) -> Result<pb::ProbeResponse, String> {
+        let mut client = self.links.client(node).map_err(|error| error.to_string())?;
         match tokio::time::timeout(PROBE_MAX, client.probe(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(status.message().to_string()),

@@ -46,6 +46,7 @@ use crate::services::{
     Admin, DeadLetters, Expiry, Forwarder, GeoAdmin, IdleSubscriptions, Metadata, Pages, Peer, Producers,
     Publish, Pullers, Read, RegionsOf, Standings, Subscribe, Subscriptions, Watched, Ways,
 };
+use crate::storage_format::StorageFormat;
 use crate::timed::Timed;
 use crate::tls::Tls;
 
@@ -93,6 +94,7 @@ pub(crate) struct Rooms {
     pub(crate) clocks: Arc<ClockBook>,
     pub(crate) parts: GroupParts,
     pub(crate) founding: Arc<Founding>,
+    pub(crate) format: Arc<StorageFormat>,
     pub(crate) may_only_join: bool,
     /// The data folder, if there is one.
     pub(crate) folder: Option<PathBuf>,
@@ -226,6 +228,7 @@ impl Rooms {
             routing: Arc::clone(routing),
             cluster_name: self.config.cluster.name.clone(),
             prober: self.prober(),
+            format: Arc::clone(&self.format),
         };
         let subscriptions = Subscriptions { admin: admin.clone(), standings: Arc::clone(standings) };
         let geo = GeoAdminServiceServer::new(GeoAdmin {
@@ -255,6 +258,7 @@ impl Rooms {
             links: Arc::clone(&self.links),
             control: Arc::clone(&self.control),
             founding: Arc::clone(&self.founding),
+            format: Arc::clone(&self.format),
             producers,
             registry: Arc::clone(&self.registry),
             standings,
@@ -378,6 +382,7 @@ impl Rooms {
             membership: self.config.membership,
             disk,
             prober: self.prober(),
+            format: Arc::clone(&self.format),
             folder: self.folder.clone(),
             comparison: Arc::clone(&self.comparison),
             destinations: Arc::clone(&self.destinations),

@@ -441,6 +441,59 @@ pub struct GroupStatus {
     #[prost(uint64, repeated, tag = "14")]
     pub learner_lags: ::prost::alloc::vec::Vec<u64>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetUpgradeStatusRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetUpgradeStatusResponse {
+    /// The level in force.
+    #[prost(uint32, tag = "1")]
+    pub feature_level: u32,
+    /// The highest level that the answering node supports.
+    #[prost(uint32, tag = "2")]
+    pub latest_level: u32,
+    /// Every node answered and supports latest_level, which is above the level in force.
+    #[prost(bool, tag = "3")]
+    pub finalize_due: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeFeatureLevels>,
+    #[prost(message, repeated, tag = "5")]
+    pub pending_features: ::prost::alloc::vec::Vec<PendingFeature>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeFeatureLevels {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// The levels that the node's binary supports, inclusive. Both are zero if the node did not answer.
+    #[prost(uint32, tag = "2")]
+    pub level_min: u32,
+    #[prost(uint32, tag = "3")]
+    pub level_max: u32,
+    /// Why the node did not answer.
+    #[prost(string, tag = "4")]
+    pub error: ::prost::alloc::string::String,
+}
+/// A fix or feature that is off until the feature level rises.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PendingFeature {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub level: u32,
+    #[prost(string, tag = "3")]
+    pub description: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinalizeUpgradeRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinalizeUpgradeResponse {
+    /// Equal to feature_level if there was nothing to do.
+    #[prost(uint32, tag = "1")]
+    pub previous_level: u32,
+    #[prost(uint32, tag = "2")]
+    pub feature_level: u32,
+    #[prost(uint64, tag = "3")]
+    pub control_index: u64,
+}
 /// What becomes of messages that a durable subscription waits for, once retention is to remove them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -1048,6 +1101,61 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("meridian.admin.v1.AdminService", "GetCluster"));
             self.inner.unary(req, path, codec).await
         }
+        /// The cluster's feature level, the levels that each node supports, and the features that wait for a finalize.
+        pub async fn get_upgrade_status(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetUpgradeStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetUpgradeStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/meridian.admin.v1.AdminService/GetUpgradeStatus",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("meridian.admin.v1.AdminService", "GetUpgradeStatus"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Raises the cluster's feature level to the highest that the answering node supports. Afterwards no node can be
+        /// rolled back. Refused with CONFLICT while a node is down or runs an older binary. Repeating it is harmless.
+        pub async fn finalize_upgrade(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FinalizeUpgradeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FinalizeUpgradeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/meridian.admin.v1.AdminService/FinalizeUpgrade",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("meridian.admin.v1.AdminService", "FinalizeUpgrade"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1187,6 +1295,23 @@ pub mod admin_service_server {
             request: tonic::Request<super::GetClusterRequest>,
         ) -> std::result::Result<
             tonic::Response<super::GetClusterResponse>,
+            tonic::Status,
+        >;
+        /// The cluster's feature level, the levels that each node supports, and the features that wait for a finalize.
+        async fn get_upgrade_status(
+            &self,
+            request: tonic::Request<super::GetUpgradeStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetUpgradeStatusResponse>,
+            tonic::Status,
+        >;
+        /// Raises the cluster's feature level to the highest that the answering node supports. Afterwards no node can be
+        /// rolled back. Refused with CONFLICT while a node is down or runs an older binary. Repeating it is harmless.
+        async fn finalize_upgrade(
+            &self,
+            request: tonic::Request<super::FinalizeUpgradeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FinalizeUpgradeResponse>,
             tonic::Status,
         >;
     }
@@ -2020,6 +2145,97 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetClusterSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/meridian.admin.v1.AdminService/GetUpgradeStatus" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetUpgradeStatusSvc<T: AdminService>(pub Arc<T>);
+                    impl<
+                        T: AdminService,
+                    > tonic::server::UnaryService<super::GetUpgradeStatusRequest>
+                    for GetUpgradeStatusSvc<T> {
+                        type Response = super::GetUpgradeStatusResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetUpgradeStatusRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AdminService>::get_upgrade_status(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetUpgradeStatusSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/meridian.admin.v1.AdminService/FinalizeUpgrade" => {
+                    #[allow(non_camel_case_types)]
+                    struct FinalizeUpgradeSvc<T: AdminService>(pub Arc<T>);
+                    impl<
+                        T: AdminService,
+                    > tonic::server::UnaryService<super::FinalizeUpgradeRequest>
+                    for FinalizeUpgradeSvc<T> {
+                        type Response = super::FinalizeUpgradeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FinalizeUpgradeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AdminService>::finalize_upgrade(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FinalizeUpgradeSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

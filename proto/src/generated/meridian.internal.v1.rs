@@ -538,8 +538,14 @@ pub struct Hello {
     /// 16 bytes; empty while no cluster is formed.
     #[prost(bytes = "bytes", tag = "3")]
     pub cluster_id: ::prost::bytes::Bytes,
+    /// Always 1: release 0.1 demands that. Feature levels say what may be sent.
     #[prost(uint32, tag = "4")]
     pub protocol_version: u32,
+    /// The feature levels that the sender's binary supports, inclusive. Zero: level 1 only.
+    #[prost(uint32, tag = "5")]
+    pub level_min: u32,
+    #[prost(uint32, tag = "6")]
+    pub level_max: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExchangeRequest {
@@ -806,6 +812,9 @@ pub struct ProbeRequest {
     /// Also say which groups the asking node should hold, and which of them have a quorum now.
     #[prost(bool, tag = "4")]
     pub with_groups: bool,
+    /// An upgrade is being finalized: raise the storage format to this feature level before answering. Zero: do not.
+    #[prost(uint32, tag = "5")]
+    pub prepare_level: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProbeResponse {
@@ -839,6 +848,11 @@ pub struct ProbeResponse {
     /// Groups that the answering node leads.
     #[prost(uint64, tag = "10")]
     pub leads: u64,
+    /// The feature levels that the answering node's binary supports, inclusive. Zero: level 1 only.
+    #[prost(uint32, tag = "11")]
+    pub level_min: u32,
+    #[prost(uint32, tag = "12")]
+    pub level_max: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeControlRequest {
@@ -858,6 +872,11 @@ pub struct Membership {
     /// Empty while the node has not been told.
     #[prost(bytes = "bytes", tag = "2")]
     pub cluster_id: ::prost::bytes::Bytes,
+    /// The feature levels that the node's binary supports, inclusive. Zero: level 1 only.
+    #[prost(uint32, tag = "3")]
+    pub level_min: u32,
+    #[prost(uint32, tag = "4")]
+    pub level_max: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeControlResponse {

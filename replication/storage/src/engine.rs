@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_model::feature::FeatureLevel;
 
 /// A family of rows: a column family of RocksDB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -241,6 +242,12 @@ pub trait Engine: Send + Sync + 'static {
     /// Keeps a copy of everything as it is now in `folder`, which must not exist: for somebody to look at what is
     /// damaged. Shares files where it can. An engine without files keeps nothing.
     fn keep_aside(&self, folder: &Path) -> Result<(), EngineError>;
+
+    /// Allows the formats of `level` from now on. Until this is called after opening, the engine writes only what
+    /// the base level reads. An engine without files has nothing to change.
+    fn raise_format(&self, _level: FeatureLevel) -> Result<(), EngineError> {
+        Ok(())
+    }
 
     /// Bytes on disk, all families.
     fn disk_bytes(&self) -> u64;

@@ -14,6 +14,7 @@ mod subscription_types;
 mod tenant;
 mod topic;
 mod types;
+mod upgrade;
 
 use std::sync::Arc;
 
@@ -38,6 +39,7 @@ pub use types::{
     Changed, ClusterInfo, Created, Deleted, DrainInfo, GroupInfo, NewTopic, NodeDuty, NodeInfo,
     PartitionInfo, PartitionsAdded, TopicInfo,
 };
+pub use upgrade::{Finalized, NodeLevels, PendingFeature, UpgradeStatus};
 
 use crate::client::Shared;
 

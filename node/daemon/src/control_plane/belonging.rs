@@ -1,5 +1,6 @@
 //! To which cluster a node belongs: what is proposed for one is never done in another, wherever addresses lead.
 
+use meridian_model::feature::LevelRange;
 use meridian_proto::internal::Membership;
 use tonic::Status;
 
@@ -11,7 +12,8 @@ impl ControlPlane {
         let formed = self.look(|machine| machine.cluster_id()).flatten();
         let known = formed.unwrap_or_else(|| self.links.addresses().cluster());
         let cluster_id = if known.is_nil() { Vec::new() } else { known.0.to_vec() };
-        Membership { cluster_name: self.cluster_name.clone(), cluster_id: cluster_id.into() }
+        let LevelRange { min, max } = LevelRange::SUPPORTED;
+        Membership { cluster_name: self.cluster_name.clone(), cluster_id: cluster_id.into(), level_min: min.0, level_max: max.0 }
     }
 
     /// Refuses a node of another cluster. One that has not been told its cluster's id is known by the name alone.

@@ -7,6 +7,7 @@ mod control_log;
 mod damage;
 mod digests;
 mod disk;
+mod feature_level;
 mod groups;
 pub(crate) mod leadership;
 mod membership;
@@ -35,6 +36,7 @@ use crate::control_plane::ControlPlane;
 use crate::destinations::{Destinations, Waits};
 use crate::node::NodeError;
 use crate::probe::Prober;
+use crate::storage_format::StorageFormat;
 
 pub(crate) use disk::{DiskSpace, Endless, FileSystem};
 
@@ -53,6 +55,7 @@ pub(crate) struct Keeper {
     pub(crate) membership: MembershipConfig,
     pub(crate) disk: Arc<dyn DiskSpace>,
     pub(crate) prober: Prober,
+    pub(crate) format: Arc<StorageFormat>,
     /// The data folder, if there is one: what is damaged is kept there.
     pub(crate) folder: Option<PathBuf>,
     pub(crate) comparison: Arc<Comparison>,
@@ -73,6 +76,7 @@ impl Keeper {
             tokio::spawn(control_log::keep(self.clone())),
             tokio::spawn(damage::keep(self.clone())),
             tokio::spawn(digests::keep(self.clone())),
+            tokio::spawn(feature_level::keep(self.clone())),
             tokio::spawn(groups::keep(self.clone())),
             tokio::spawn(leadership::keep(self.clone())),
             tokio::spawn(membership::keep(self.clone())),

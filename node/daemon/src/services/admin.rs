@@ -5,6 +5,7 @@ mod policies;
 mod status;
 mod subscriptions;
 mod topics;
+mod upgrade;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +26,7 @@ use super::answers::of_control;
 use crate::control_plane::{Changed, ControlPlane};
 use crate::probe::Prober;
 use crate::routes::Routing;
+use crate::storage_format::StorageFormat;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 const PAGE_MAX: usize = 1_000;
@@ -36,6 +38,7 @@ pub(crate) struct Admin {
     pub(crate) routing: Arc<Routing>,
     pub(crate) cluster_name: String,
     pub(crate) prober: Prober,
+    pub(crate) format: Arc<StorageFormat>,
 }
 
 impl Admin {
@@ -226,6 +229,20 @@ impl AdminService for Admin {
         request: Request<pb::GetClusterRequest>,
     ) -> Result<Response<pb::GetClusterResponse>, Status> {
         Ok(Response::new(self.status(request.into_inner().groups)))
+    }
+
+    async fn get_upgrade_status(
+        &self,
+        _: Request<pb::GetUpgradeStatusRequest>,
+    ) -> Result<Response<pb::GetUpgradeStatusResponse>, Status> {
+        Ok(Response::new(self.upgrade_status().await?))
+    }
+
+    async fn finalize_upgrade(
+        &self,
+        _: Request<pb::FinalizeUpgradeRequest>,
+    ) -> Result<Response<pb::FinalizeUpgradeResponse>, Status> {
+        Ok(Response::new(self.finalize().await?))
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_dispatch::Room;
+use meridian_model::feature::{FeatureLevel, LevelRange};
 use meridian_model::{GroupId, Incarnation, NodeId};
 use meridian_proto::internal as pb;
 use meridian_proto::internal::peer_service_server::PeerService;
@@ -19,6 +20,7 @@ use super::standing::Standings;
 use crate::control_plane::ControlPlane;
 use crate::entrance;
 use crate::formation::Founding;
+use crate::storage_format::StorageFormat;
 
 /// How long a quorum may take to confirm a leader, for a node that asks who serves its groups.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
@@ -31,6 +33,7 @@ pub(crate) struct Peer {
     pub(crate) links: Arc<Links>,
     pub(crate) control: Arc<ControlPlane>,
     pub(crate) founding: Arc<Founding>,
+    pub(crate) format: Arc<StorageFormat>,
     pub(crate) producers: Arc<Producers>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) standings: Arc<Standings>,
@@ -104,7 +107,11 @@ impl PeerService for Peer {
         speaker.check(request.from_node)?;
         let cluster_name = request.cluster_name;
         self.control.admit(&pb::Membership { cluster_name, ..Default::default() })?;
-        let pb::Membership { cluster_name, cluster_id } = self.control.membership();
+        let prepare = FeatureLevel(request.prepare_level);
+        if LevelRange::SUPPORTED.contains(prepare) {
+            self.format.raise(prepare).await.map_err(|error| Status::unavailable(error.to_string()))?;
+        }
+        let pb::Membership { cluster_name, cluster_id, level_min, level_max } = self.control.membership();
         let founders = self.founding.founders().into_iter();
         let held = if request.with_groups { self.held_by(NodeId(request.from_node)) } else { Vec::new() };
         Ok(Response::new(pb::ProbeResponse {
@@ -118,6 +125,8 @@ impl PeerService for Peer {
             held_groups: held,
             raft_addresses: self.addresses(),
             leads: self.registry.all().iter().filter(|group| group.is_leader()).count() as u64,
+            level_min,
+            level_max,
         }))
     }
 

@@ -46,7 +46,7 @@ fn config(data: &Path, host: &str) -> Config {
     };
     Config {
         node: NodeConfig { id: NODE.0, zone: "default".into(), data: data.into(), ready_file: None },
-        cluster: ClusterConfig { name: CLUSTER.into(), nodes: vec![founder] },
+        cluster: ClusterConfig { name: CLUSTER.into(), nodes: vec![founder], initial_feature_level: None },
         listen,
         tls: None,
         geo: None,

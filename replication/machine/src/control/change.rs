@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use meridian_geo_protocol::{Leg, RouteEpoch};
+use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{TenantOffer, TenantTold};
 use meridian_model::link::Link;
 use meridian_model::subscription::Birth;
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, NodeRecord, Retention};
-use meridian_model::{ClusterId, GroupId, NodeId, Region, RegionSet, ReplicaId, TopicName, UnixMs};
+use meridian_model::{ClusterId, GroupId, Incarnation, NodeId, Region, RegionSet, ReplicaId, TopicName, UnixMs};
 use serde::{Deserialize, Serialize};
 
 use super::duty::Duty;
@@ -356,6 +357,24 @@ pub enum ControlChange {
         /// In milliseconds. `None`: for ever.
         idle_ms_max: Option<u64>,
     },
+    /// As `Form`, at a feature level that every seed node supports.
+    FormAtLevel {
+        /// Drawn by the node that forms it.
+        cluster: ClusterId,
+        /// The cluster's name.
+        name: String,
+        /// The seed nodes, with their replicas of the control group.
+        nodes: Vec<NodeRecord>,
+        /// The initial feature level.
+        level: FeatureLevel,
+    },
+    /// Finalize an upgrade. A level at or below the present one changes nothing.
+    RaiseFeatureLevel {
+        /// The new level.
+        level: FeatureLevel,
+        /// The nodes that reported support for it. Refused if the cluster has any other.
+        checked: Vec<(NodeId, Incarnation)>,
+    },
 }
 
 impl ControlChange {
@@ -397,12 +416,14 @@ impl ControlChange {
             ControlChange::SetRegionLost { .. } => 32,
             ControlChange::ShareSubscription { .. } => 33,
             ControlChange::SetNamespaceIdling { .. } => 34,
+            ControlChange::FormAtLevel { .. } => 35,
+            ControlChange::RaiseFeatureLevel { .. } => 36,
         }
     }
 }
 
 /// The newest kind that this build knows.
-pub(crate) const KIND_LAST: u8 = 34;
+pub(crate) const KIND_LAST: u8 = 36;
 
 impl ControlCommand {
     pub(crate) fn encode(&self) -> Bytes {
@@ -416,6 +437,9 @@ impl ControlCommand {
             return Err(CommandError::Kind { kind });
         }
         match postcard::take_from_bytes::<Self>(bytes) {
+            Ok((command, [])) if !command.change.sets_supported_level() => {
+                Err(CommandError::Malformed("a feature level that this build does not support"))
+            }
             Ok((command, [])) if command.change.kind() == kind => Ok(command),
             Ok((_, [])) => Err(CommandError::Malformed("the kind byte differs from the command")),
             Ok(_) => Err(CommandError::Truncated),

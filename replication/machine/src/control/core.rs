@@ -1,13 +1,11 @@
 //! The scalars of the control group: the cluster, and the counters that never go back.
 
+use meridian_model::feature::FeatureLevel;
 use meridian_model::{ClusterId, GroupId, ReplicaId, UnixMs};
 use serde::{Deserialize, Serialize};
 
 use super::row::Stored;
 use crate::Table;
-
-/// The feature level of a cluster formed by this build.
-pub const FEATURE_LEVEL: u32 = 1;
 
 /// The cluster, once formed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +25,7 @@ pub(super) struct Core {
     pub(super) applied_index: u64,
     pub(super) last_stamp: UnixMs,
     pub(super) cluster: Option<Cluster>,
-    pub(super) feature_level: u32,
+    pub(super) feature_level: FeatureLevel,
     /// The next group id: from 1, each used once.
     pub(super) next_group: u64,
     /// The next replica id: above every founder's, each used once.
@@ -45,7 +43,7 @@ impl Core {
             applied_index: 0,
             last_stamp: UnixMs(0),
             cluster: None,
-            feature_level: FEATURE_LEVEL,
+            feature_level: FeatureLevel::BASE,
             next_group: 1,
             next_replica: 1,
             next_request: 0,

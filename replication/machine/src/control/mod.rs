@@ -6,6 +6,7 @@ pub(crate) mod change;
 mod core;
 mod delivery;
 mod duty;
+mod feature_level;
 mod home;
 mod idling;
 mod link;
@@ -44,7 +45,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::bounds::Bounds;
 pub use self::change::{ControlChange, ControlCommand};
 use self::core::Core;
-pub use self::core::{Cluster, FEATURE_LEVEL};
+pub use self::core::Cluster;
 pub use self::duty::Duty;
 pub use self::home::{HomeAct, Standing, TenantHome};
 use self::log::ControlLog;
@@ -245,11 +246,15 @@ impl ControlMachine {
         if let ControlChange::Form { cluster, name, nodes } = change {
             return self.form(*cluster, name, nodes, effects);
         }
+        if let ControlChange::FormAtLevel { cluster, name, nodes, level } = change {
+            return self.form_at_level((*cluster, name, nodes), *level, effects);
+        }
         if self.core.cluster.is_none() {
             return Err(ControlRefusal::NotFormed);
         }
         match change {
-            ControlChange::Form { .. } => Err(ControlRefusal::NotFormed),
+            ControlChange::Form { .. } | ControlChange::FormAtLevel { .. } => Err(ControlRefusal::NotFormed),
+            ControlChange::RaiseFeatureLevel { level, checked } => self.raise_feature_level(*level, checked),
             ControlChange::RegisterNode { record } => self.register_node(record, effects),
             ControlChange::CreateTenant { name, .. } => self.create_tenant(name, effects),
             ControlChange::DeleteTenant { name, .. } => self.delete_tenant(name, effects),
@@ -395,11 +400,6 @@ impl ControlMachine {
     pub fn producers_of<'a>(&'a self, topic: &'a TopicName) -> impl Iterator<Item = &'a NamedProducer> {
         let from = (topic.clone(), String::new());
         self.producers.range(from..).map(|(_, p)| p).take_while(move |p| p.topic == *topic)
-    }
-
-    /// The feature level in force: what every replica must understand.
-    pub fn feature_level(&self) -> u32 {
-        self.core.feature_level
     }
 
     /// The entry after which this group's own log begins. `None` until the second trim.

@@ -121,7 +121,9 @@ impl<'a> Asked<'a> {
             | ControlChange::PreferLeader { .. }
             | ControlChange::NameRegion { .. }
             | ControlChange::SetRegionLost { .. }
-            | ControlChange::SetNamespaceIdling { .. }
+            | ControlChange::FormAtLevel { .. }
+ | ControlChange::RaiseFeatureLevel { .. }
+ | ControlChange::SetNamespaceIdling { .. }
             | ControlChange::Follow { .. }
             | ControlChange::TakeOffer { .. } => return None,
             ControlChange::CreateTenant { name, request_id }

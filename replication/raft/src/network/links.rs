@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use meridian_model::feature::{FeatureLevel, LevelRange};
 use meridian_model::limits::RPC_BYTES_MAX;
 use meridian_model::{ClusterId, NodeId};
 use meridian_proto::internal::Hello;
 use meridian_proto::internal::peer_service_client::PeerServiceClient;
 use parking_lot::{Mutex, RwLock};
+use tonic::Status;
 use tonic::transport::Channel;
 
 use super::lane::{Lane, LaneKind};
@@ -69,6 +71,7 @@ pub struct Links {
     clocks: Arc<ClockBook>,
     signs: Arc<Signs>,
     pace: Pace,
+    feature_level: RwLock<FeatureLevel>,
     lanes: Mutex<BTreeMap<(NodeId, LaneKind), Arc<Lane>>>,
     channels: Mutex<BTreeMap<NodeId, (String, Channel)>>,
 }
@@ -98,12 +101,37 @@ impl Links {
         pace: Pace,
     ) -> Arc<Self> {
         let (lanes, channels) = (Mutex::default(), Mutex::default());
-        Arc::new(Self { own, dial, addresses, clocks, signs, pace, lanes, channels })
+        let feature_level = RwLock::new(FeatureLevel::BASE);
+        Arc::new(Self { own, dial, addresses, clocks, signs, pace, feature_level, lanes, channels })
     }
 
     /// The node whose links these are.
     pub fn own(&self) -> NodeId {
         self.own
+    }
+
+    /// The cluster's feature level as far as this node knows it. It may lag, and never runs ahead.
+    pub fn feature_level(&self) -> FeatureLevel {
+        *self.feature_level.read()
+    }
+
+    /// Notes that the cluster has committed this feature level.
+    pub fn raise_feature_level(&self, level: FeatureLevel) {
+        let mut known = self.feature_level.write();
+        *known = level.max(*known);
+    }
+
+    /// Refuses a node whose binary does not support the cluster's feature level.
+    pub fn admit_levels(&self, supported: LevelRange) -> Result<(), Status> {
+        let level = self.feature_level();
+        // A level that lags must not turn a newer binary away, so only the upper end is compared with it.
+        if supported.max >= level && supported.highest_common(LevelRange::SUPPORTED).is_some() {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!(
+            "the cluster is at feature level {level} and this binary supports level {supported}: run the release \
+             that the other nodes run"
+        )))
     }
 
     /// Where the nodes are.
@@ -144,6 +172,8 @@ impl Links {
             to_node: node.0,
             cluster_id: self.addresses.cluster().0.to_vec().into(),
             protocol_version: PROTOCOL_VERSION,
+            level_min: LevelRange::SUPPORTED.min.0,
+            level_max: LevelRange::SUPPORTED.max.0,
         }
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
+use meridian_model::feature::LevelRange;
 use meridian_model::{GroupId, NodeId, ReplicaId};
 use meridian_proto::internal as pb;
 use openraft::async_runtime::WatchReceiver;
@@ -116,6 +117,7 @@ impl RaftService {
         let hello = first.hello.ok_or_else(|| Status::invalid_argument("a stream begins with a hello"))?;
         speaker.check(hello.from_node)?;
         self.greet(hello.from_node, hello.to_node, &hello.cluster_id, hello.protocol_version)?;
+        self.links.admit_levels(LevelRange::from_wire(hello.level_min, hello.level_max))?;
         let from = NodeId(hello.from_node);
         self.links.heard(from, clock_ms, disk);
         let (answers, outgoing) = mpsc::channel(ANSWERS);

@@ -40,6 +40,20 @@ fn exists(what: &str) -> Status {
 
 #[tonic::async_trait]
 impl AdminService for Node {
+    async fn get_upgrade_status(
+        &self,
+        _: Request<meridian_proto::admin::GetUpgradeStatusRequest>,
+    ) -> Result<Response<meridian_proto::admin::GetUpgradeStatusResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn finalize_upgrade(
+        &self,
+        _: Request<meridian_proto::admin::FinalizeUpgradeRequest>,
+    ) -> Result<Response<meridian_proto::admin::FinalizeUpgradeResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn create_tenant(
         &self,
         request: Request<CreateTenantRequest>,

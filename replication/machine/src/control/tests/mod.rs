@@ -2,6 +2,7 @@
 
 mod check;
 mod coverage;
+mod feature_level;
 mod golden;
 mod homes;
 mod idling;

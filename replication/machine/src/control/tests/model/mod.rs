@@ -270,7 +270,9 @@ impl Model {
             }
             ControlChange::ShareSubscription { .. }
             | ControlChange::SetRegionLost { .. }
-            | ControlChange::SetNamespaceIdling { .. } => {
+            | ControlChange::FormAtLevel { .. }
+ | ControlChange::RaiseFeatureLevel { .. }
+ | ControlChange::SetNamespaceIdling { .. } => {
                 unreachable!("these have stories of their own")
             }
         }

@@ -55,7 +55,9 @@ pub(in crate::control::tests) fn request_id(change: &mut ControlChange) -> Optio
         | ControlChange::PreferLeader { .. }
         | ControlChange::NameRegion { .. }
         | ControlChange::SetRegionLost { .. }
-        | ControlChange::SetNamespaceIdling { .. }
+        | ControlChange::FormAtLevel { .. }
+ | ControlChange::RaiseFeatureLevel { .. }
+ | ControlChange::SetNamespaceIdling { .. }
         | ControlChange::Follow { .. }
         | ControlChange::TakeOffer { .. } => None,
     }

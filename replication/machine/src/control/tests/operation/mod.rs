@@ -64,7 +64,9 @@ pub(super) fn command(dice: &mut Dice<'_>, model: &Model, met: &mut Coverage) ->
         ControlChange::CreateTenant { .. } => Met::OpCreateTenant,
         ControlChange::ShareSubscription { .. }
         | ControlChange::SetRegionLost { .. }
-        | ControlChange::SetNamespaceIdling { .. } => {
+        | ControlChange::FormAtLevel { .. }
+ | ControlChange::RaiseFeatureLevel { .. }
+ | ControlChange::SetNamespaceIdling { .. } => {
             unreachable!("none is drawn here")
         }
         ControlChange::DeleteTenant { .. } => Met::OpDeleteTenant,
