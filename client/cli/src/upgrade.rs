@@ -35,7 +35,10 @@ pub(crate) async fn run(
                 true => format!("the cluster is already at feature level {to}"),
                 false => format!("raised the cluster's feature level from {from} to {to}"),
             };
-            (human, json!({ "previous_level": from, "feature_level": to, "control_index": done.control_index }))
+            (
+                human,
+                json!({ "previous_level": from, "feature_level": to, "control_index": done.control_index }),
+            )
         }
     };
     Ok(console.result(global.output, &human, &json)?)
@@ -52,7 +55,9 @@ pub(crate) fn summary(status: &UpgradeStatus) -> String {
         status.nodes.iter().filter(|node| !ready(node)).map(|node| node.node.0.to_string()).collect();
     let step = match status.finalize_due {
         true => "a finalize is due: run `meridian upgrade finalize`".to_string(),
-        false => format!("upgrade or start node {}, then run `meridian upgrade finalize`", lagging.join(", ")),
+        false => {
+            format!("upgrade or start node {}, then run `meridian upgrade finalize`", lagging.join(", "))
+        }
     };
     let mut text = format!("feature level {level} of {latest}; {step}\nwaiting for the finalize:\n");
     for feature in &status.pending_features {

@@ -206,7 +206,11 @@ fn config(site: &Site) -> Config {
             data: PathBuf::new(),
             ready_file: None,
         },
-        cluster: ClusterConfig { name: "simulated".into(), nodes: founders.collect(), initial_feature_level: None },
+        cluster: ClusterConfig {
+            name: "simulated".into(),
+            nodes: founders.collect(),
+            initial_feature_level: None,
+        },
         listen: ListenConfig {
             client: address(site.nth, CLIENT_PORT),
             raft: address(site.nth, RAFT_PORT),

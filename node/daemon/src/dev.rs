@@ -69,7 +69,11 @@ impl DevArgs {
                 data: data.join(format!("node-{node}")),
                 ready_file: None,
             },
-            cluster: ClusterConfig { name, nodes: (1..=self.nodes).map(founder).collect(), initial_feature_level: None },
+            cluster: ClusterConfig {
+                name,
+                nodes: (1..=self.nodes).map(founder).collect(),
+                initial_feature_level: None,
+            },
             geo: linked.then(|| GeoConfig { region: regions::name(region) }),
             listen: ListenConfig {
                 client: self.address(region, node, Kind::Client),

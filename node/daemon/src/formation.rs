@@ -168,7 +168,11 @@ impl Formation {
         Ok(group)
     }
 
-    async fn found(&self, founders: BTreeMap<NodeId, Incarnation>, level: FeatureLevel) -> Result<(), std::io::Error> {
+    async fn found(
+        &self,
+        founders: BTreeMap<NodeId, Incarnation>,
+        level: FeatureLevel,
+    ) -> Result<(), std::io::Error> {
         *self.founding.founders.lock() = founders.clone();
         let group = self.open(ReplicaId(self.own.0)).await?;
         if founders.keys().next() == Some(&self.own) {

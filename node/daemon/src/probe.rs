@@ -43,7 +43,11 @@ impl Prober {
     }
 
     /// The feature levels that a node's binary supports. With `prepare`, the node first raises its storage format.
-    pub(crate) async fn levels(&self, node: NodeId, prepare: Option<FeatureLevel>) -> Result<LevelRange, String> {
+    pub(crate) async fn levels(
+        &self,
+        node: NodeId,
+        prepare: Option<FeatureLevel>,
+    ) -> Result<LevelRange, String> {
         let prepare_level = prepare.map_or(0, |level| level.0);
         let answer = self.send(node, pb::ProbeRequest { prepare_level, ..self.request() }).await?;
         match answer.node == node.0 {

@@ -106,6 +106,7 @@ const ALLOWED: &[Permission] = &[
         ],
     ),
     ("xtask", &[]),
+    ("meridian-features", &[]),
 ];
 
 /// What tests of a crate may use besides.
@@ -113,6 +114,18 @@ const ALLOWED_IN_TESTS: &[Permission] = &[
     // The dispatcher is proved against the partition that it will settle in, which it must not know.
     ("meridian-deliver", &["meridian-machine", "meridian-random"]),
     ("meridian-machine", &["meridian-random"]),
+    (
+        "meridian-features",
+        &[
+            "meridian-daemon",
+            "meridian-fuzz",
+            "meridian-geo-model",
+            "meridian-harness",
+            "meridian-machine",
+            "meridian-random",
+            "meridian-sim",
+        ],
+    ),
     ("meridian-geo-protocol", &["meridian-random"]),
 ];
 

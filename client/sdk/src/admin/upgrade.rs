@@ -70,8 +70,11 @@ impl Admin {
             levels: if node.level_max > 0 { Ok(node.level_min..=node.level_max) } else { Err(node.error) },
         });
         let pending = status.pending_features.into_iter();
-        let pending = pending
-            .map(|wire::PendingFeature { name, level, description }| PendingFeature { name, level, description });
+        let pending = pending.map(|wire::PendingFeature { name, level, description }| PendingFeature {
+            name,
+            level,
+            description,
+        });
         Ok(UpgradeStatus {
             feature_level: status.feature_level,
             latest_level: status.latest_level,

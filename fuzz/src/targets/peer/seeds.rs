@@ -39,7 +39,14 @@ pub(in crate::targets) fn seeds() -> Vec<Vec<u8>> {
         to_replica: 2,
         body: Some(body),
     });
-    let hello = pb::Hello { from_node: 1, to_node: 2, cluster_id: vec![5; 16].into(), protocol_version: 1, level_min: 1, level_max: 2 };
+    let hello = pb::Hello {
+        from_node: 1,
+        to_node: 2,
+        cluster_id: vec![5; 16].into(),
+        protocol_version: 1,
+        level_min: 1,
+        level_max: 2,
+    };
     let frame =
         pb::ExchangeRequest { hello: Some(hello), calls: calls.collect(), clock_ms: 9, ..Default::default() };
     let begin =
@@ -54,7 +61,7 @@ pub(in crate::targets) fn seeds() -> Vec<Vec<u8>> {
         cluster_name: "test".into(),
         incarnation: vec![4; 16].into(),
         with_groups: true,
-prepare_level: 2,
+        prepare_level: 2,
     };
     let seeds = [
         (0, frame.encode_to_vec()),
@@ -97,8 +104,8 @@ fn answers() -> Vec<(u8, Vec<u8>)> {
         led_groups: vec![7],
         raft_addresses: [(1, "n1:2".to_string())].into(),
         leads: 3,
-level_min: 1,
-level_max: 2,
+        level_min: 1,
+        level_max: 2,
     };
     let proposed =
         pb::ProposeControlResponse { reply: vec![17, 0, 0].into(), leader_node: Some(2), not_leader: true };

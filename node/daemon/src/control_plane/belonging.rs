@@ -13,7 +13,12 @@ impl ControlPlane {
         let known = formed.unwrap_or_else(|| self.links.addresses().cluster());
         let cluster_id = if known.is_nil() { Vec::new() } else { known.0.to_vec() };
         let LevelRange { min, max } = LevelRange::SUPPORTED;
-        Membership { cluster_name: self.cluster_name.clone(), cluster_id: cluster_id.into(), level_min: min.0, level_max: max.0 }
+        Membership {
+            cluster_name: self.cluster_name.clone(),
+            cluster_id: cluster_id.into(),
+            level_min: min.0,
+            level_max: max.0,
+        }
     }
 
     /// Refuses a node of another cluster. One that has not been told its cluster's id is known by the name alone.

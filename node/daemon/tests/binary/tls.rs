@@ -193,7 +193,8 @@ async fn only_nodes_of_this_cluster_reach_the_raft_listener() {
     // A node of this cluster comes in, but speaks for itself only.
     let second = ours.node(2, "lone");
     let channel = tls(&ours.ca, Some(&second)).connect(raft).await.expect("let in");
-    let hello = |from_node| Hello { from_node, to_node: 1, protocol_version: 1, level_max: 2, ..Default::default() };
+    let hello =
+        |from_node| Hello { from_node, to_node: 1, protocol_version: 1, level_max: 2, ..Default::default() };
     let status = say(channel.clone(), hello(3)).await.expect_err("refused");
     assert_eq!(status.code(), tonic::Code::PermissionDenied, "{status:?}");
     assert!(status.message().contains("your certificate says node-2"), "{status:?}");

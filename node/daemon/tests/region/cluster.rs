@@ -166,7 +166,11 @@ impl Region {
                 data: PathBuf::new(),
                 ready_file: None,
             },
-            cluster: ClusterConfig { name: "region".into(), nodes: NODES.map(founder).into(), initial_feature_level: None },
+            cluster: ClusterConfig {
+                name: "region".into(),
+                nodes: NODES.map(founder).into(),
+                initial_feature_level: None,
+            },
             listen: ListenConfig {
                 client: address(node, client),
                 raft: address(node, raft),

@@ -7,7 +7,9 @@ use meridian_model::home::{TenantOffer, TenantTold};
 use meridian_model::link::Link;
 use meridian_model::subscription::Birth;
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, NodeRecord, Retention};
-use meridian_model::{ClusterId, GroupId, Incarnation, NodeId, Region, RegionSet, ReplicaId, TopicName, UnixMs};
+use meridian_model::{
+    ClusterId, GroupId, Incarnation, NodeId, Region, RegionSet, ReplicaId, TopicName, UnixMs,
+};
 use serde::{Deserialize, Serialize};
 
 use super::duty::Duty;

@@ -44,8 +44,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::bounds::Bounds;
 pub use self::change::{ControlChange, ControlCommand};
-use self::core::Core;
 pub use self::core::Cluster;
+use self::core::Core;
 pub use self::duty::Duty;
 pub use self::home::{HomeAct, Standing, TenantHome};
 use self::log::ControlLog;

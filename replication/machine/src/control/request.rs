@@ -122,8 +122,8 @@ impl<'a> Asked<'a> {
             | ControlChange::NameRegion { .. }
             | ControlChange::SetRegionLost { .. }
             | ControlChange::FormAtLevel { .. }
- | ControlChange::RaiseFeatureLevel { .. }
- | ControlChange::SetNamespaceIdling { .. }
+            | ControlChange::RaiseFeatureLevel { .. }
+            | ControlChange::SetNamespaceIdling { .. }
             | ControlChange::Follow { .. }
             | ControlChange::TakeOffer { .. } => return None,
             ControlChange::CreateTenant { name, request_id }

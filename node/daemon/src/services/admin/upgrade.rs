@@ -70,9 +70,12 @@ impl Admin {
     async fn ask_levels(&self, members: &Members, prepare: Option<FeatureLevel>) -> Vec<Report> {
         let ask = async |node: NodeId| match (node == self.routing.own, prepare) {
             (true, None) => Ok(LevelRange::SUPPORTED),
-            (true, Some(level)) => {
-                self.format.raise(level).await.map(|()| LevelRange::SUPPORTED).map_err(|error| error.to_string())
-            }
+            (true, Some(level)) => self
+                .format
+                .raise(level)
+                .await
+                .map(|()| LevelRange::SUPPORTED)
+                .map_err(|error| error.to_string()),
             (false, _) => self.prober.levels(node, prepare).await,
         };
         let nodes: Vec<NodeId> = members.iter().map(|(node, _)| *node).collect();

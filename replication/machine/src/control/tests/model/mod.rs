@@ -271,8 +271,8 @@ impl Model {
             ControlChange::ShareSubscription { .. }
             | ControlChange::SetRegionLost { .. }
             | ControlChange::FormAtLevel { .. }
- | ControlChange::RaiseFeatureLevel { .. }
- | ControlChange::SetNamespaceIdling { .. } => {
+            | ControlChange::RaiseFeatureLevel { .. }
+            | ControlChange::SetNamespaceIdling { .. } => {
                 unreachable!("these have stories of their own")
             }
         }

@@ -56,8 +56,8 @@ pub(in crate::control::tests) fn request_id(change: &mut ControlChange) -> Optio
         | ControlChange::NameRegion { .. }
         | ControlChange::SetRegionLost { .. }
         | ControlChange::FormAtLevel { .. }
- | ControlChange::RaiseFeatureLevel { .. }
- | ControlChange::SetNamespaceIdling { .. }
+        | ControlChange::RaiseFeatureLevel { .. }
+        | ControlChange::SetNamespaceIdling { .. }
         | ControlChange::Follow { .. }
         | ControlChange::TakeOffer { .. } => None,
     }

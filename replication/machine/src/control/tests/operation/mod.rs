@@ -65,8 +65,8 @@ pub(super) fn command(dice: &mut Dice<'_>, model: &Model, met: &mut Coverage) ->
         ControlChange::ShareSubscription { .. }
         | ControlChange::SetRegionLost { .. }
         | ControlChange::FormAtLevel { .. }
- | ControlChange::RaiseFeatureLevel { .. }
- | ControlChange::SetNamespaceIdling { .. } => {
+        | ControlChange::RaiseFeatureLevel { .. }
+        | ControlChange::SetNamespaceIdling { .. } => {
             unreachable!("none is drawn here")
         }
         ControlChange::DeleteTenant { .. } => Met::OpDeleteTenant,
