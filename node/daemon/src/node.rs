@@ -10,7 +10,9 @@ use meridian_model::{Clock, Incarnation, NodeId, Region};
 use meridian_raft::alone::Fence;
 use meridian_raft::log_store::TailBudget;
 use meridian_raft::network::{AddressBook, Dial, Links, Pace, TlsDial};
-use meridian_raft::{ClockBook, GroupParts, Metronome, Registry, Renewal, Signs, Vigil};
+use meridian_raft::{
+    ClockBook, GroupParts, Metronome, Registry, Renewal, Signs, Supervisor, TaskPanicked, Vigil,
+};
 use meridian_storage::{Disk, EngineError, Writer, WriterHandle};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -94,6 +96,9 @@ pub enum NodeError {
         /// By the control group.
         named: Region,
     },
+    /// A background task panicked.
+    #[error(transparent)]
+    Task(#[from] TaskPanicked),
     /// A server stopped.
     #[error("the {0} listener failed: {1}")]
     Server(&'static str, String),
@@ -112,6 +117,7 @@ pub struct Node {
     writes: WriterHandle,
     disk: Disk,
     tasks: Vec<JoinHandle<()>>,
+    supervisor: Supervisor,
     failures: tokio::sync::mpsc::Receiver<NodeError>,
     stop: watch::Sender<bool>,
 }
@@ -198,7 +204,12 @@ fn keep_time(
     let metronome = Metronome::new(Arc::clone(registry), heartbeat, timing.lease());
     let vigil = Vigil::new(Arc::clone(registry), signs, Arc::clone(&parts.precedence));
     let renewal = Renewal::new(Arc::clone(registry), release_memory);
-    [tokio::spawn(metronome.keep()), tokio::spawn(vigil.keep()), tokio::spawn(renewal.keep())]
+    let supervisor = parts.links.supervisor();
+    [
+        supervisor.spawn("heartbeat", metronome.keep()),
+        supervisor.spawn("fast failover", vigil.keep()),
+        supervisor.spawn("replica renewal", renewal.keep()),
+    ]
 }
 
 impl Node {
@@ -253,7 +264,8 @@ impl Node {
         };
         let (stop, stopped) = watch::channel(false);
         let (failed, failures) = tokio::sync::mpsc::channel(8);
-        let life = Life { stopped, failed: failed.clone() };
+        let supervisor = group_parts.links.supervisor().clone();
+        let life = Life { stopped, failed: failed.clone(), supervisor: supervisor.clone() };
         let mut tasks = rooms.serve(listeners, &life);
         let metrics = rooms.serve_metrics(&mut tasks).await?;
         tasks.extend(rooms.keep(space(parts.watched_folder), &life));
@@ -271,6 +283,7 @@ impl Node {
             writes: parts.writes,
             disk: parts.disk,
             tasks,
+            supervisor,
             failures,
             stop,
         })
@@ -325,6 +338,7 @@ impl Node {
                 EngineError::Io(format!("a write has been hanging for {STALL_MAX:?}")).into()
             }
             why = self.disk.damaged() => EngineError::Corruption(why).into(),
+            panicked = self.supervisor.panicked() => panicked.into(),
             Some(error) = self.failures.recv() => error,
         }
     }

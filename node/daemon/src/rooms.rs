@@ -307,7 +307,6 @@ impl Rooms {
         let expiry = self.expiry(&room);
         let peer = self.peer(producers, standings, room);
         let (reporter, health) = tonic_health::server::health_reporter();
-        let status = tokio::spawn(report_health(reporter, Arc::clone(&self.control)));
         let limits = &self.config.limits;
         let guarded =
             |intake| server::for_clients(limits, &self.authentication, &intake).add_service(health.clone());
@@ -326,8 +325,12 @@ impl Rooms {
             .add_service(subscribe);
         let tls = self.tls.as_ref();
         let for_clients = server::client_entrance(limits, tls);
-        let mut tasks = vec![status, tokio::spawn(dead_letters.keep()), tokio::spawn(idle.keep())];
-        tasks.push(tokio::spawn(expiry.keep()));
+        let mut tasks = vec![
+            life.supervisor.spawn("health status", report_health(reporter, Arc::clone(&self.control))),
+            life.supervisor.spawn("dead letters", dead_letters.keep()),
+            life.supervisor.spawn("idle subscriptions", idle.keep()),
+            life.supervisor.spawn("message expiry", expiry.keep()),
+        ];
         tasks.push(server::run(server::raft_entrance(limits, tls), nodes, listeners.raft, life));
         match listeners.admin {
             None => {
@@ -343,7 +346,7 @@ impl Rooms {
             }
         }
         tasks.extend(linking);
-        tasks.extend(tls.map(Tls::watch));
+        tasks.extend(tls.map(|tls| tls.watch(&life.supervisor)));
         tasks
     }
 
@@ -363,7 +366,7 @@ impl Rooms {
             links: self.links_at_work.subscribe(),
         };
         let router = crate::telemetry::metrics::router(source);
-        tasks.push(tokio::spawn(async move {
+        tasks.push(self.links.supervisor().spawn("metrics listener", async move {
             if let Err(error) = axum::serve(listener, router).await {
                 tracing::warn!(%error, "the metrics listener stopped");
             }
@@ -416,7 +419,7 @@ impl Rooms {
             may_only_join: self.may_only_join,
             folder: self.folder,
         };
-        tokio::spawn(async move {
+        self.links.supervisor().spawn("cluster formation", async move {
             if let Err(error) = formation.run().await {
                 // The receiver lives as long as the node.
                 let _ = failed.send(NodeError::Control(error)).await;

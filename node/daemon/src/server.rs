@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_config::LimitsConfig;
+use meridian_raft::Supervisor;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tonic::transport::Server;
@@ -119,6 +120,7 @@ fn for_clients_of(tls: &Arc<Tls>) -> Arc<dyn Greeter> {
 pub(crate) struct Life {
     pub(crate) stopped: watch::Receiver<bool>,
     pub(crate) failed: mpsc::Sender<NodeError>,
+    pub(crate) supervisor: Supervisor,
 }
 
 /// Serves what comes through the entrance.
@@ -133,15 +135,19 @@ where
     <L::Service as tower::Service<http::Request<tonic::body::Body>>>::Error:
         Into<Box<dyn std::error::Error + Send + Sync>> + Send,
 {
-    let Life { mut stopped, failed } = life.clone();
+    let Life { mut stopped, failed, supervisor } = life.clone();
     let name = entrance.name;
-    tokio::spawn(async move {
+    let stopping = stopped.clone();
+    supervisor.spawn("listener", async move {
         let stop = async move {
             // The node was dropped: stop as well.
             let _ = stopped.wait_for(|stopped| *stopped).await;
         };
-        if let Err(error) = router.serve_with_incoming_shutdown(entrance.open(bound), stop).await {
-            let _ = failed.send(NodeError::Server(name, error.to_string())).await;
-        }
+        let why = match router.serve_with_incoming_shutdown(entrance.open(bound), stop).await {
+            Ok(()) if *stopping.borrow() => return,
+            Ok(()) => "it no longer accepts connections".to_string(),
+            Err(error) => error.to_string(),
+        };
+        let _ = failed.send(NodeError::Server(name, why)).await;
     })
 }

@@ -91,7 +91,8 @@ impl Group {
         let raft = start(identity, &parts, &quiet, log, machine, false).await?;
         let lease = Lease { instance: Instance::new(raft, ends_at), quiet, length: parts.config.lease() };
         let proposer = Proposer::spawn(lease.clone(), Arc::clone(&view), &parts);
-        let purger = tokio::spawn(purge_after_trims(lease.instance.clone(), trims));
+        let purger =
+            parts.links.supervisor().spawn("log purge", purge_after_trims(lease.instance.clone(), trims));
         let (snapshot_in, heard) = (Arc::default(), parking_lot::Mutex::new(tokio::time::Instant::now()));
         let (ticks, frames) = (AtomicBool::new(true), OnceLock::new());
         Ok(Arc::new(Group {
@@ -135,8 +136,7 @@ impl Group {
 
     /// Where frames of other regions are proposed. Most groups never have one.
     pub(crate) fn frames(&self) -> &FrameQueue {
-        let (view, clocks) = (&self.view, &self.parts.clocks);
-        let spawn = || FrameQueue::spawn(self.lease.clone(), Arc::clone(view), Arc::clone(clocks));
+        let spawn = || FrameQueue::spawn(self.lease.clone(), Arc::clone(&self.view), &self.parts);
         self.frames.get_or_init(spawn)
     }
 

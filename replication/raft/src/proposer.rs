@@ -111,7 +111,7 @@ impl Proposer {
         let (queue, waiting) = mpsc::channel(QUEUE_BATCHES);
         let (clocks, precedence) = (Arc::clone(&parts.clocks), Arc::clone(&parts.precedence));
         let rounds = Rounds { lease, view, clocks, precedence, last_stamp: UnixMs(0), begun: (0, 0) };
-        tokio::spawn(rounds.run(waiting));
+        parts.links.supervisor().spawn("proposer", rounds.run(waiting));
         Self { queue }
     }
 

@@ -122,8 +122,8 @@ pub(crate) fn room(parts: GeoParts, life: &Life) -> GeoRoom {
     let auditor = Auditor { copies: Arc::clone(&copies), directory: directory.clone(), carrier };
     let audits = AuditPeerServiceServer::new(AuditsOfNode(copies));
     let tasks = vec![
-        tokio::spawn(directory::keep(control, named)),
-        tokio::spawn(work(parts, ways, auditor.clone(), life.clone())),
+        life.supervisor.spawn("geo directory", directory::keep(control, named)),
+        life.supervisor.spawn("geo replication", work(parts, ways, auditor.clone(), life.clone())),
     ];
     GeoRoom { brings, audits, auditor, tasks }
 }

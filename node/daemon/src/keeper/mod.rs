@@ -70,23 +70,24 @@ pub(crate) struct Keeper {
 impl Keeper {
     /// Starts every keeper.
     pub(crate) fn spawn(self) -> Vec<JoinHandle<()>> {
+        let supervisor = self.parts.links.supervisor().clone();
         vec![
-            tokio::spawn(addresses::keep(self.clone())),
-            tokio::spawn(balance::keep(self.clone())),
-            tokio::spawn(control_log::keep(self.clone())),
-            tokio::spawn(damage::keep(self.clone())),
-            tokio::spawn(digests::keep(self.clone())),
-            tokio::spawn(feature_level::keep(self.clone())),
-            tokio::spawn(groups::keep(self.clone())),
-            tokio::spawn(leadership::keep(self.clone())),
-            tokio::spawn(membership::keep(self.clone())),
-            tokio::spawn(region::keep(self.clone())),
-            tokio::spawn(regions::keep(self.clone())),
-            tokio::spawn(retention::keep(self.clone())),
-            tokio::spawn(sharing::keep(self.clone())),
-            tokio::spawn(stall::keep(self.clone())),
-            tokio::spawn(subscriptions::keep(self.clone())),
-            tokio::spawn(disk::keep(self)),
+            supervisor.spawn("address book", addresses::keep(self.clone())),
+            supervisor.spawn("replica balancing", balance::keep(self.clone())),
+            supervisor.spawn("control log trimming", control_log::keep(self.clone())),
+            supervisor.spawn("damage repair", damage::keep(self.clone())),
+            supervisor.spawn("state comparison", digests::keep(self.clone())),
+            supervisor.spawn("feature level", feature_level::keep(self.clone())),
+            supervisor.spawn("replica reconciliation", groups::keep(self.clone())),
+            supervisor.spawn("leadership balancing", leadership::keep(self.clone())),
+            supervisor.spawn("membership", membership::keep(self.clone())),
+            supervisor.spawn("region naming", region::keep(self.clone())),
+            supervisor.spawn("region reconciliation", regions::keep(self.clone())),
+            supervisor.spawn("retention", retention::keep(self.clone())),
+            supervisor.spawn("replicated subscriptions", sharing::keep(self.clone())),
+            supervisor.spawn("disk stall watch", stall::keep(self.clone())),
+            supervisor.spawn("subscription reconciliation", subscriptions::keep(self.clone())),
+            supervisor.spawn("disk space watch", disk::keep(self)),
         ]
     }
 

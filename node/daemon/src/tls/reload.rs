@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use meridian_config::TlsConfig;
+use meridian_raft::Supervisor;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -47,9 +48,9 @@ impl Tls {
     }
 
     /// Looks at the files from now on, and at what became of them since they were loaded.
-    pub(crate) fn watch(self: &Arc<Self>) -> JoinHandle<()> {
+    pub(crate) fn watch(self: &Arc<Self>, supervisor: &Supervisor) -> JoinHandle<()> {
         let tls = Arc::clone(self);
-        tokio::spawn(async move {
+        supervisor.spawn("certificate reload", async move {
             let mut seen = tls.loaded;
             let mut broken: Option<Instant> = None;
             loop {
@@ -110,7 +111,7 @@ mod tests {
         // Longer than the file system's clock ticks.
         tokio::time::sleep(Duration::from_millis(50)).await;
         write(&config);
-        let watching = tls.watch();
+        let watching = tls.watch(&Supervisor::default());
         let begun = Instant::now();
         while Arc::ptr_eq(&shown(), &before) {
             assert!(begun.elapsed() < LOOK * 20, "the new certificate is not shown");

@@ -42,6 +42,7 @@ mod single;
 mod snapshot;
 mod strangers;
 mod subscriptions;
+mod supervision;
 mod tables;
 mod trimming;
 mod two_snapshots;

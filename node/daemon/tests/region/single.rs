@@ -66,16 +66,19 @@ impl Single {
 
     /// The same, for whom `callers` knows.
     pub(crate) async fn start_for(data: &Path, host: &str, callers: impl Authenticate) -> Self {
+        Self::start_with(data, host, |parts| parts.authentication = Arc::new(callers)).await
+    }
+
+    /// The same, with parts that `change` replaces.
+    pub(crate) async fn start_with(data: &Path, host: &str, change: impl FnOnce(&mut NodeParts)) -> Self {
         let folder = DataFolder::open(data, NODE, CLUSTER, || 1).expect("the folder opens");
         let engine = RocksEngine::open(&folder.engine(), &RocksOptions::default()).expect("the engine opens");
         let engine = Arc::new(engine);
         let alive = Arc::downgrade(&engine);
         // What this machine's disk has left is no part of the story.
-        let parts = NodeParts {
-            watched_folder: None,
-            authentication: Arc::new(callers),
-            ..NodeParts::on_disk(engine, &folder, Arc::new(Wall))
-        };
+        let mut parts =
+            NodeParts { watched_folder: None, ..NodeParts::on_disk(engine, &folder, Arc::new(Wall)) };
+        change(&mut parts);
         let node = Node::start(config(data, host), parts).await.expect("the node starts");
         let client = Client::new(ClientConfig::new([node.addresses().client.clone()])).expect("a client");
         Self { node, client, engine: alive, _folder: folder }

@@ -71,9 +71,9 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    pub(super) fn spawn(links: Weak<Links>, node: NodeId, kind: LaneKind) -> Arc<Lane> {
+    pub(super) fn spawn(links: &Arc<Links>, node: NodeId, kind: LaneKind) -> Arc<Lane> {
         let (queue, calls) = mpsc::channel(QUEUE_CALLS);
-        tokio::spawn(run(links, node, kind, calls));
+        links.supervisor().spawn("peer stream", run(Arc::downgrade(links), node, kind, calls));
         Arc::new(Lane { node, ids: AtomicU64::new(1), queue })
     }
 

@@ -17,6 +17,7 @@ use super::pace::Pace;
 use super::{Dial, PROTOCOL_VERSION};
 use crate::clock_book::{ClockBook, DiskState};
 use crate::signs::Signs;
+use crate::supervisor::Supervisor;
 
 /// Where the nodes' raft listeners are, and which cluster this is.
 #[derive(Default)]
@@ -72,6 +73,7 @@ pub struct Links {
     signs: Arc<Signs>,
     pace: Pace,
     feature_level: RwLock<FeatureLevel>,
+    supervisor: Supervisor,
     lanes: Mutex<BTreeMap<(NodeId, LaneKind), Arc<Lane>>>,
     channels: Mutex<BTreeMap<NodeId, (String, Channel)>>,
 }
@@ -101,8 +103,19 @@ impl Links {
         pace: Pace,
     ) -> Arc<Self> {
         let (lanes, channels) = (Mutex::default(), Mutex::default());
-        let feature_level = RwLock::new(FeatureLevel::BASE);
-        Arc::new(Self { own, dial, addresses, clocks, signs, pace, feature_level, lanes, channels })
+        let (feature_level, supervisor) = (RwLock::new(FeatureLevel::BASE), Supervisor::default());
+        Arc::new(Self {
+            own,
+            dial,
+            addresses,
+            clocks,
+            signs,
+            pace,
+            feature_level,
+            supervisor,
+            lanes,
+            channels,
+        })
     }
 
     /// The node whose links these are.
@@ -139,6 +152,11 @@ impl Links {
         &self.addresses
     }
 
+    /// The supervisor of this node's tasks. The peer streams are the first of them.
+    pub fn supervisor(&self) -> &Supervisor {
+        &self.supervisor
+    }
+
     /// The peers' clocks.
     pub fn clocks(&self) -> &Arc<ClockBook> {
         &self.clocks
@@ -162,7 +180,7 @@ impl Links {
 
     pub(super) fn lane(self: &Arc<Self>, node: NodeId, kind: LaneKind) -> Arc<Lane> {
         let mut lanes = self.lanes.lock();
-        Arc::clone(lanes.entry((node, kind)).or_insert_with(|| Lane::spawn(Arc::downgrade(self), node, kind)))
+        Arc::clone(lanes.entry((node, kind)).or_insert_with(|| Lane::spawn(self, node, kind)))
     }
 
     /// The greeting that opens a stream to `node`.

@@ -18,6 +18,7 @@ use tokio::sync::oneshot::error::RecvError as Closed;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::clock_book::ClockBook;
+use crate::group::GroupParts;
 use crate::proposer::{self, ProposeError, Written};
 use crate::quiet::Lease;
 use crate::types::{CommandBytes, Reply};
@@ -51,10 +52,11 @@ pub(crate) struct FrameQueue {
 }
 
 impl FrameQueue {
-    pub(crate) fn spawn(lease: Lease, view: Arc<GroupView>, clocks: Arc<ClockBook>) -> Self {
+    pub(crate) fn spawn(lease: Lease, view: Arc<GroupView>, parts: &GroupParts) -> Self {
+        let clocks = Arc::clone(&parts.clocks);
         let (queue, waiting) = mpsc::channel(QUEUED_FRAMES);
         let entries = Entries { lease, view, clocks, last_stamp: UnixMs(0), proposed: Proposed::default() };
-        tokio::spawn(entries.run(waiting));
+        parts.links.supervisor().spawn("geo ingest", entries.run(waiting));
         Self { queue, room: Arc::new(Semaphore::new(QUEUED_BYTES)) }
     }
 
