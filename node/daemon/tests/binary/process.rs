@@ -3,7 +3,6 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
@@ -111,17 +110,29 @@ impl Drop for Server {
     }
 }
 
-/// The first of some ports in a row that nobody listens on; never the same twice in this process.
+/// The first of 39 consecutive ports that no other test uses.
 pub(crate) fn free_ports() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let begin = std::process::id() as u16 % 500;
-    let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    loop {
-        let row = NEXT.fetch_add(1, Ordering::SeqCst);
-        assert!(row < 500, "no free ports");
-        let first = 10_000 + (begin + row) % 500 * 40;
-        if (first..first + 30).all(free) {
+    reserve_ports(10_000, 40, 250)
+}
+
+/// The first port of a block for `meridian dev` with up to three regions.
+pub(crate) fn playground_ports() -> u16 {
+    reserve_ports(30_100, 290, 9)
+}
+
+/// The first port of one of `blocks` blocks of `size` ports from `from` on, all free. The block's last port stays
+/// bound until this process ends, which reserves the block against tests in other processes.
+fn reserve_ports(from: u16, size: u16, blocks: u16) -> u16 {
+    let bind = |port: u16| TcpListener::bind(("127.0.0.1", port));
+    let begin = std::process::id() as u16 % blocks;
+    for first in (0..blocks).map(|block| from + (begin + block) % blocks * size) {
+        let last = first + size - 1;
+        if let Ok(reservation) = bind(last)
+            && (first..last).all(|port| bind(port).is_ok())
+        {
+            std::mem::forget(reservation);
             return first;
         }
     }
+    panic!("no free ports");
 }

@@ -1,24 +1,13 @@
 //! Regions as operators meet them: the playground of three, and two that know each other by certificates alone.
 
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use crate::authority::Authority;
-use crate::process::{PATIENCE, Server, run, run_with, stdout_of};
+use crate::process::{PATIENCE, Server, playground_ports, run, run_with, stdout_of};
 use crate::serve::Lone;
 use crate::watching::get;
-
-/// Ports that a playground of three regions takes, beyond those of other tests.
-fn free_ports_of_regions() -> u16 {
-    let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let taken =
-        |first: u16| (0..3).flat_map(move |region| (0..40).map(move |port| first + region * 100 + port));
-    let begin = std::process::id() as u16 % 9;
-    let mut rows = (0..9).map(|row| 30_100 + (begin + row) % 9 * 290);
-    rows.find(|first| taken(*first).all(free)).expect("free ports")
-}
 
 fn at(server: &str, arguments: &[&str]) -> std::process::Output {
     run(&[&["--server", server], arguments].concat())
@@ -59,7 +48,7 @@ fn publish(server: &str, topic: &str, lines: &str) {
 #[test]
 fn a_playground_of_regions_shares_messages_and_consumers_move_by_command() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (data, first) = (folder.path().display().to_string(), free_ports_of_regions());
+    let (data, first) = (folder.path().display().to_string(), playground_ports());
     let playground = Server::start(&["dev", "--regions", "3", "--port", &first.to_string(), "--data", &data]);
     playground.says("Stop it with Ctrl-C");
     let [eu, us, ap] = [0, 100, 200].map(|above| format!("127.0.0.1:{}", first + above));
