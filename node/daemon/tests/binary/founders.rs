@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use meridian_model::feature::FeatureLevel;
 use serde_json::Value;
 
 use crate::process::{PATIENCE, Server, free_ports, run};
@@ -10,18 +11,24 @@ use crate::process::{PATIENCE, Server, free_ports, run};
 pub(crate) struct Founders {
     pub(crate) folder: tempfile::TempDir,
     port: u16,
+    initial_level: Option<FeatureLevel>,
 }
 
 impl Founders {
     pub(crate) fn new() -> Self {
-        Self { folder: tempfile::tempdir().expect("a folder"), port: free_ports() }
+        Self { folder: tempfile::tempdir().expect("a folder"), port: free_ports(), initial_level: None }
+    }
+
+    /// The cluster is formed at this feature level.
+    pub(crate) fn at_level(self, level: FeatureLevel) -> Self {
+        Self { initial_level: Some(level), ..self }
     }
 
     pub(crate) fn client(&self, id: u16) -> String {
         format!("127.0.0.1:{}", self.port + id)
     }
 
-    fn raft(&self, id: u16) -> String {
+    pub(crate) fn raft(&self, id: u16) -> String {
         format!("127.0.0.1:{}", self.port + 10 + id)
     }
 
@@ -41,8 +48,10 @@ impl Founders {
                 )
             })
             .collect();
+        let level =
+            self.initial_level.map(|level| format!("initial_feature_level = {level}\n")).unwrap_or_default();
         let text = format!(
-            "[node]\nid = {id}\nzone = \"{id}\"\ndata = {:?}\n[cluster]\nname = \"{cluster}\"\n{listed}\n[listen]\n\
+            "[node]\nid = {id}\nzone = \"{id}\"\ndata = {:?}\n[cluster]\nname = \"{cluster}\"\n{level}{listed}\n[listen]\n\
              client = \"{}\"\nraft = \"{}\"\n{more}\n",
             self.data(id),
             self.client(id),

@@ -16,6 +16,7 @@ mod strangers;
 mod subscriptions;
 mod tls;
 mod untaken;
+mod upgrade;
 mod victim;
 mod watching;
 mod wire;
