@@ -1,7 +1,7 @@
 //! The protocol between regions, pure: what is shipped, what is believed, and what a link is doing.
 //!
 //! Events come in, actions come out. It knows no runtime, no clock, no disk and no network: time and jitter are
-//! arguments, reading and sending are actions. `docs/rfc/2026-11-21-geo-protocol.md` tells what was decided, and
+//! arguments, reading and sending are actions. `docs/design/geo-replication.md` explains the design, and
 //! `geo/model` explores the same rules exhaustively on a few messages.
 #![forbid(unsafe_code)]
 

@@ -1,8 +1,8 @@
 //! The batch: the unit that producers send, Raft stores and readers get, byte for byte the same.
 //!
 //! Layout, version 1, little-endian: a header protected by its own CRC32C, a table with key hash and raw
-//! length of each message, then the body, compressed or not. The RFC `docs/rfc/2026-11-21-batch-format.md`
-//! tells it byte by byte.
+//! length of each message, then the body, compressed or not. `docs/batch-format.md` specifies it byte
+//! by byte.
 
 mod body;
 mod builder;

@@ -1,6 +1,6 @@
 //! Retention by age, by size and not at all; a backlog that is held or dropped; subscriptions that are durable, are not, and
 //! are not there; consumers that keep up, are behind and are gone: what goes, what stays, and who is told of it. The same
-//! table as in `docs/guide/retention.md`.
+//! table as in `docs/retention.md`.
 
 use std::fmt;
 
