@@ -464,7 +464,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // What these entries have made can't be made again without them.
         self.release_rows();
         self.write(set).await?;
-        // Files wholly inside the range go at once; only after the purge itself is durable.
+        // Only after the purge itself is durable.
         Ok(self.0.disk.read(move |engine| engine.reclaim(Family::Log, &gone)).await?)
     }
 }

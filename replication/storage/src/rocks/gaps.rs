@@ -13,6 +13,8 @@ use crate::engine::{EngineError, Family, Range};
 
 /// Sizes are estimated by blocks, so a gap with nothing in it may have a few.
 const GAP_BYTES_MIN: u64 = 32 * 1024;
+/// Two table files. Closing a larger gap frees more than the files at its two ends cost to rewrite.
+const LARGE_GAP_BYTES: u64 = 128 * 1024 * 1024;
 /// What RocksDB aims to write at most in one compaction.
 const COMPACTION_BYTES_MAX: u64 = 1600 * 1024 * 1024;
 
@@ -23,7 +25,7 @@ pub(super) struct Gap {
 }
 
 impl Gap {
-    /// Those of the families in which so much is dead that it pays to write the rest again.
+    /// Those of the families in which so much is dead that it pays to write the rest again, and every large one.
     pub(super) fn worth_closing(store: &Store) -> Result<Vec<Gap>, EngineError> {
         let mut worth = Vec::new();
         for family in [Family::Log, Family::Index] {
@@ -32,10 +34,12 @@ impl Gap {
                 continue;
             }
             let gaps = Gap::all_in(store, family)?;
-            let dead_bytes = gaps.iter().map(|gap| gap.bytes(store)).sum::<Result<_, _>>()?;
-            if pays(dead_bytes, all_bytes.saturating_sub(dead_bytes), free_bytes(store).unwrap_or(0)) {
-                worth.extend(gaps);
-            }
+            let sizes = gaps.iter().map(|gap| gap.bytes(store)).collect::<Result<Vec<_>, _>>()?;
+            let (dead_bytes, free_bytes) = (sizes.iter().sum(), free_bytes(store).unwrap_or(0));
+            let all_pay = pays(dead_bytes, all_bytes.saturating_sub(dead_bytes), free_bytes);
+            let chosen =
+                gaps.into_iter().zip(sizes).filter(|(_, bytes)| all_pay || pays_alone(*bytes, free_bytes));
+            worth.extend(chosen.map(|(gap, _)| gap));
         }
         Ok(worth)
     }
@@ -77,6 +81,11 @@ fn pays(dead_bytes: u64, live_bytes: u64, free_bytes: u64) -> bool {
     dead_bytes >= live_bytes / 2 && free_bytes / 2 > live_bytes.min(COMPACTION_BYTES_MAX)
 }
 
+/// Whether one gap is worth closing however much is alive elsewhere.
+fn pays_alone(gap_bytes: u64, free_bytes: u64) -> bool {
+    gap_bytes >= LARGE_GAP_BYTES && free_bytes / 2 > COMPACTION_BYTES_MAX
+}
+
 /// The keys of all groups.
 fn everything() -> Range {
     Range { from: vec![0], to: vec![0xff; size_of::<GroupId>()] }
@@ -100,7 +109,14 @@ fn free_bytes(store: &Store) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{COMPACTION_BYTES_MAX, pays};
+    use super::{COMPACTION_BYTES_MAX, LARGE_GAP_BYTES, pays, pays_alone};
+
+    #[test]
+    fn large_gap_is_closed_on_its_own_if_there_is_room() {
+        assert!(pays_alone(LARGE_GAP_BYTES, 3 * COMPACTION_BYTES_MAX));
+        assert!(!pays_alone(LARGE_GAP_BYTES - 1, 3 * COMPACTION_BYTES_MAX));
+        assert!(!pays_alone(LARGE_GAP_BYTES, COMPACTION_BYTES_MAX));
+    }
 
     #[test]
     fn making_room_never_takes_the_last_of_it() {

@@ -120,6 +120,20 @@ fn what_was_not_deleted_is_not_written_again() {
     assert!(stored < written + written / 4, "{stored} bytes for {written}");
 }
 
+/// LOG-1: the first entry that a purge keeps is the last key of a table file below level 0.
+#[test]
+fn reclaim_keeps_the_row_at_the_end_of_its_range() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let engine = small(folder.path());
+    (0..10).for_each(|index| append(&engine, 1, index));
+    engine.store.flush().expect("flushes");
+    let family = engine.store.family(Family::Log).expect("exists");
+    engine.store.db.compact_range_cf(family, None::<&[u8]>, None::<&[u8]>);
+    append(&engine, 1, 10);
+    trim(&engine, 1, 9);
+    assert_eq!(indexes(&engine, 1), [9, 10]);
+}
+
 const SHORT_ENTRIES: u64 = 1000;
 
 /// An engine whose tables hold entries too short for the journal, and as many rows of an index, all groups in one file.

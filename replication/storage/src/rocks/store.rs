@@ -286,13 +286,14 @@ impl Store {
 
 /// Giving space back.
 impl Store {
-    pub(super) fn reclaim(&self, family: Family, range: &Range) -> Result<(), EngineError> {
-        let handle = self.family(family)?;
-        self.db.delete_file_in_range_cf(handle, &range.from, &range.to).map_err(engine_error)?;
+    /// Lets the journal files go that hold only values of `range`. Table rows are left to compaction (`gaps.rs`).
+    ///
+    /// RocksDB's `DeleteFilesInRange` is no shortcut for that: it includes the end of its range, ignores snapshots, and
+    /// may drop the range tombstone that hides rows in a lower level.
+    pub(super) fn reclaim(&self, family: Family, range: &Range) {
         if family == Family::Log {
             self.living.lock().delete(range);
         }
-        Ok(())
     }
 
     /// Whether so much is in the journal alone that the tables should go to disk.
