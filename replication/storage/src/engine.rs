@@ -58,6 +58,11 @@ impl Range {
         }
         Range { from: prefix.to_vec(), to }
     }
+
+    /// Whether no key lies in it. That includes a range that ends before it begins.
+    pub fn is_empty(&self) -> bool {
+        self.from >= self.to
+    }
 }
 
 /// A value to write. A framed one is stored as head and body joined, without joining them first.
@@ -236,7 +241,8 @@ pub trait Engine: Send + Sync + 'static {
     /// A view that later writes do not change.
     fn snapshot(self: Arc<Self>) -> Arc<dyn EngineSnapshot>;
 
-    /// Gives disk space of a range back that was deleted by a synced write.
+    /// Gives disk space of a range back that was deleted by a synced write. A row that is still in the range, or whose
+    /// deletion is not synced, may be lost. Rows outside the range and snapshots are not affected.
     fn reclaim(&self, family: Family, range: &Range) -> Result<(), EngineError>;
 
     /// Keeps a copy of everything as it is now in `folder`, which must not exist: for somebody to look at what is

@@ -166,7 +166,15 @@ impl Engine for MemoryEngine {
         Arc::new(MemorySnapshot(self.rows()))
     }
 
-    fn reclaim(&self, _family: Family, _range: &Range) -> Result<(), EngineError> {
+    /// Does the worst that the contract allows: whatever is in the range is lost, and no crash brings it back.
+    fn reclaim(&self, family: Family, range: &Range) -> Result<(), EngineError> {
+        let mut state = self.state.lock();
+        let live: Vec<_> = between(&state.rows, family, range).map(|(key, _)| key.clone()).collect();
+        for key in live {
+            Arc::make_mut(&mut state.rows).remove(&key);
+        }
+        let inside = |(of, key): &(Family, Vec<u8>)| *of == family && (&range.from..&range.to).contains(&key);
+        state.undo.iter_mut().filter(|change| inside(&change.key)).for_each(|change| change.before = None);
         Ok(())
     }
 
@@ -245,6 +253,19 @@ mod tests {
         engine.write(&[put(b"a", b"1")], true).expect("writes");
         engine.crash();
         assert_eq!(engine.get(Family::Meta, b"a"), Ok(None));
+    }
+
+    #[test]
+    fn reclaim_destroys_rows_that_are_live_or_not_durably_deleted() {
+        let engine = MemoryEngine::default();
+        engine.write(&[put(b"a", b"1"), put(b"b", b"1"), put(b"c", b"1")], true).expect("writes");
+        let mut set = WriteSet::default();
+        set.delete(Family::Meta, b"a".to_vec());
+        engine.write(&[set], false).expect("writes");
+        engine.reclaim(Family::Meta, &Range { from: b"a".to_vec(), to: b"c".to_vec() }).expect("reclaims");
+        engine.crash();
+        let left = [b"a", b"b", b"c"].map(|key| engine.get(Family::Meta, key).expect("reads").is_some());
+        assert_eq!(left, [false, false, true]);
     }
 
     #[test]

@@ -221,8 +221,8 @@ impl Engine for Power {
         Arc::clone(&self.engine).snapshot()
     }
 
-    fn reclaim(&self, _family: Family, _range: &Range) -> Result<(), EngineError> {
-        Ok(())
+    fn reclaim(&self, family: Family, range: &Range) -> Result<(), EngineError> {
+        self.read(|engine| engine.reclaim(family, range))
     }
 
     fn keep_aside(&self, folder: &Path) -> Result<(), EngineError> {

@@ -163,12 +163,12 @@ fn group_of(key: u128) -> u64 {
     (key >> 64) as u64
 }
 
-/// An end of a range as a number. What is missing of a key is zeros, which keeps the order.
+/// An end of a range as a number: the first key of full length that is not below it.
 fn bound(key: &[u8]) -> u128 {
     let mut whole = [0; KEY_BYTES];
     let known = key.len().min(KEY_BYTES);
     whole[..known].copy_from_slice(&key[..known]);
-    u128::from_be_bytes(whole)
+    u128::from_be_bytes(whole).saturating_add(u128::from(key.len() > KEY_BYTES))
 }
 
 #[cfg(test)]

@@ -28,12 +28,12 @@ use parking_lot::Mutex;
 pub use contents::Contents;
 pub use files::{Files, View};
 pub use living::Living;
-pub use record::{ELSEWHERE, PLACE_BYTES, Place};
+pub use record::{ELSEWHERE, KEY_BYTES, PLACE_BYTES, Place};
 
 pub(crate) use witness::Witness;
 
 use crate::engine::EngineError;
-use record::{HEAD_BYTES, Head, ITEM_BYTES, Item, KEY_BYTES};
+use record::{HEAD_BYTES, Head, ITEM_BYTES, Item};
 use recovery::Replay;
 
 pub use syncing::Syncing;

@@ -25,7 +25,7 @@ pub(crate) const HEAD_BYTES: usize = 48;
 /// Bytes of one item.
 pub(crate) const ITEM_BYTES: usize = 24;
 /// Bytes of the key that every value has.
-pub(crate) const KEY_BYTES: usize = 16;
+pub const KEY_BYTES: usize = 16;
 
 const MAGIC: [u8; 4] = *b"MJ\0\x01";
 /// The CRC covers what stands behind itself.

@@ -44,6 +44,6 @@ impl EngineSnapshot for RocksSnapshot {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let handle = handle(&self.store.db, family.name())?;
         let row = self.snapshot.get_cf_opt(handle, key, ReadOptions::default()).map_err(engine_error)?;
-        row.map(|row| self.store.value(family, &self.view, row)).transpose()
+        row.map(|row| self.store.value(family, key, &self.view, row)).transpose()
     }
 }

@@ -18,7 +18,9 @@ use rocksdb::{ColumnFamily, DB, Direction, FlushOptions, IteratorMode, ReadOptio
 use super::failure::{engine_error, whole};
 use super::{Closed, RocksOptions, aside, compaction};
 use crate::engine::{EngineError, Family, KeyValue, Range, Value, Write, WriteSet};
-use crate::journal::{Draft, ELSEWHERE, Files, Journal, Living, Place, Position, Syncing, View, Witness};
+use crate::journal::{
+    Draft, ELSEWHERE, Files, Journal, KEY_BYTES, Living, Place, Position, Syncing, View, Witness,
+};
 use crate::keys::log;
 
 /// Shorter values lie in the tables.
@@ -201,6 +203,8 @@ impl Store {
                 rows.put_cf(self.family(*family)?, key, value.parts().concat());
             }
             Write::Delete(family, key) => rows.delete_cf(self.family(*family)?, key),
+            // RocksDB refuses an inverted range when the batch is applied, which is after the journal has it.
+            Write::DeleteRange(_, range) if range.is_empty() => {}
             Write::DeleteRange(family, range) => {
                 rows.delete_range_cf(self.family(*family)?, &range.from, &range.to);
             }
@@ -230,7 +234,7 @@ impl Store {
     pub(super) fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let handle = self.family(family)?;
         let (view, row) = self.files.view(|| self.db.get_cf(handle, key));
-        row.map_err(engine_error)?.map(|row| self.value(family, &view, row)).transpose()
+        row.map_err(engine_error)?.map(|row| self.value(family, key, &view, row)).transpose()
     }
 
     pub(super) fn scan(
@@ -264,7 +268,7 @@ impl Store {
         let mut total = 0;
         for item in items.take(rows) {
             let (key, row) = item.map_err(engine_error)?;
-            let value = self.value(family, view, row.into_vec())?;
+            let value = self.value(family, &key, view, row.into_vec())?;
             total += key.len() + value.len();
             found.push((Bytes::from(key), value));
             if total >= bytes {
@@ -275,8 +279,14 @@ impl Store {
     }
 
     /// What a row stands for.
-    pub(super) fn value(&self, family: Family, view: &View, row: Vec<u8>) -> Result<Bytes, EngineError> {
-        if family != Family::Log || row.first() != Some(&ELSEWHERE) {
+    pub(super) fn value(
+        &self,
+        family: Family,
+        key: &[u8],
+        view: &View,
+        row: Vec<u8>,
+    ) -> Result<Bytes, EngineError> {
+        if family != Family::Log || key.len() != KEY_BYTES || row.first() != Some(&ELSEWHERE) {
             return Ok(Bytes::from(row));
         }
         let place = Place::decode(&row).ok_or_else(|| malformed("the place of a message"))?;
@@ -291,7 +301,7 @@ impl Store {
     /// RocksDB's `DeleteFilesInRange` is no shortcut for that: it includes the end of its range, ignores snapshots, and
     /// may drop the range tombstone that hides rows in a lower level.
     pub(super) fn reclaim(&self, family: Family, range: &Range) {
-        if family == Family::Log {
+        if family == Family::Log && !range.is_empty() {
             self.living.lock().delete(range);
         }
     }
@@ -389,6 +399,12 @@ impl Store {
         self.syncing.bear_witness()
     }
 
+    /// Completes the current journal file, however short it is.
+    #[cfg(test)]
+    pub(super) fn complete_file(&self) -> Result<(), EngineError> {
+        self.journal.lock().next_file()
+    }
+
     /// Everything that was alive in this file lies elsewhere now.
     pub(super) fn emptied(&self, file: u64) {
         self.living.lock().moved(file);
@@ -424,7 +440,8 @@ pub(super) fn start(range: &Range) -> IteratorMode<'_> {
 pub(super) fn bounded(range: &Range) -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_iterate_lower_bound(range.from.clone());
-    options.set_iterate_upper_bound(range.to.clone());
+    // RocksDB expects its bounds in order.
+    options.set_iterate_upper_bound(range.to.as_slice().max(&range.from));
     options.set_readahead_size(256 * 1024);
     options
 }

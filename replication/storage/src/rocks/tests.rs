@@ -43,7 +43,7 @@ fn killed(rows: u32) -> tempfile::TempDir {
 
 /// The files of a folder as they were at one moment. `None`: the engine's own threads changed some while they were
 /// copied, and no kill leaves a list of tables that is newer than the folder.
-fn as_it_lies(live: &Path) -> Option<tempfile::TempDir> {
+pub(super) fn as_it_lies(live: &Path) -> Option<tempfile::TempDir> {
     const PARTS: [&str; 2] = ["db", "journal"];
     let files = || -> Option<BTreeMap<PathBuf, Vec<u8>>> {
         let entries = PARTS.iter().flat_map(|part| std::fs::read_dir(live.join(part)).expect("the folder"));
