@@ -5,6 +5,7 @@
 //! [`MemoryEngine`], which forgets what was not synced. Above it the [`Writer`] turns the writes of all groups of a
 //! node into few synced ones, and [`keys`] says where everything lies.
 
+pub mod directory;
 pub mod disk;
 mod ending;
 pub mod engine;

@@ -139,7 +139,7 @@ impl Files {
 
     /// Shares the files before a number with the new folder `to`.
     pub(super) fn share(&self, to: &Path, before: u64) -> io::Result<()> {
-        std::fs::create_dir_all(to)?;
+        crate::directory::create(to)?;
         // While this is held none of them goes.
         let known = Arc::clone(&self.known.read());
         for stored in known.range(..before).map(|(_, stored)| stored) {

@@ -139,7 +139,7 @@ impl Journal {
         summaries: Vec<(u64, Vec<u8>)>,
         apply: impl FnMut(&[u8]) -> Result<(), EngineError>,
     ) -> Result<Journal, EngineError> {
-        std::fs::create_dir_all(folder).map_err(io_error)?;
+        crate::directory::create(folder).map_err(io_error)?;
         let files = Files::find(folder, options.page_cache_bytes).map_err(io_error)?;
         let witness = Witness::open(&folder.join(WITNESS))?;
         let mut living = Living::default();

@@ -128,6 +128,8 @@ impl Engine for RocksEngine {
 #[cfg(test)]
 mod differential_tests;
 #[cfg(test)]
+mod recovery_tests;
+#[cfg(test)]
 mod space_tests;
 #[cfg(test)]
 mod tests;

@@ -17,6 +17,7 @@ use rocksdb::{ColumnFamily, DB, Direction, FlushOptions, IteratorMode, ReadOptio
 
 use super::failure::{engine_error, whole};
 use super::{Closed, RocksOptions, aside, compaction};
+use crate::directory;
 use crate::engine::{EngineError, Family, KeyValue, Range, Value, Write, WriteSet};
 use crate::journal::{
     Draft, ELSEWHERE, Files, Journal, KEY_BYTES, Living, Place, Position, Syncing, View, Witness,
@@ -67,7 +68,7 @@ pub(super) struct Store {
 
 impl Store {
     pub(super) fn open(folder: &Path, options: &RocksOptions) -> Result<Store, EngineError> {
-        std::fs::create_dir_all(folder).map_err(|error| EngineError::Io(error.to_string()))?;
+        directory::create(folder).map_err(|error| EngineError::Io(error.to_string()))?;
         compaction::start_thread();
         let db = DB::open_cf_descriptors(&options.database(), folder.join("db"), options.families());
         let db = db.map_err(engine_error).map_err(whole)?;
@@ -417,7 +418,7 @@ impl Store {
     }
 
     pub(super) fn keep_aside(&self, from: &Path, to: &Path) -> Result<(), EngineError> {
-        std::fs::create_dir_all(to).map_err(|error| EngineError::Io(error.to_string()))?;
+        directory::create(to).map_err(|error| EngineError::Io(error.to_string()))?;
         aside::keep_tables(&self.db, &from.join("db"), &to.join("db"))?;
         // After the tables, which may be behind the journal but never ahead of it. Complete files can be shared.
         self.journal.lock().keep_aside(&to.join("journal"))
