@@ -102,7 +102,7 @@ impl Files {
 
     /// Makes the file of this number, and makes its name last. It may hold something of another one.
     pub(super) fn create(&self, number: u64) -> io::Result<File> {
-        let path = self.folder.join(format!("{number:016x}.{EXTENSION}"));
+        let path = path_of(&self.folder, number);
         let reused = self.spares.reuse(&path);
         let file = File::options().create_new(!reused).read(true).write(true).open(&path)?;
         File::open(&self.folder)?.sync_all()?;
@@ -137,7 +137,7 @@ impl Files {
         }
     }
 
-    /// Shares the files before a number with the new folder `to`.
+    /// Shares the files before a number with the new folder `to`, where the file of that number is empty.
     pub(super) fn share(&self, to: &Path, before: u64) -> io::Result<()> {
         crate::directory::create(to)?;
         // While this is held none of them goes.
@@ -146,6 +146,7 @@ impl Files {
             let name = stored.path.file_name().ok_or(io::ErrorKind::InvalidFilename)?;
             std::fs::hard_link(&stored.path, to.join(name))?;
         }
+        File::create(path_of(to, before))?;
         File::open(to)?.sync_all()
     }
 
@@ -228,6 +229,10 @@ impl Files {
         }
         Ok(file)
     }
+}
+
+pub(super) fn path_of(folder: &Path, number: u64) -> PathBuf {
+    folder.join(format!("{number:016x}.{EXTENSION}"))
 }
 
 fn number_of(path: &Path) -> Option<u64> {

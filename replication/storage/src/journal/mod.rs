@@ -139,9 +139,7 @@ impl Journal {
         summaries: Vec<(u64, Vec<u8>)>,
         apply: impl FnMut(&[u8]) -> Result<(), EngineError>,
     ) -> Result<Journal, EngineError> {
-        crate::directory::create(folder).map_err(io_error)?;
-        let files = Files::find(folder, options.page_cache_bytes).map_err(io_error)?;
-        let witness = Witness::open(&folder.join(WITNESS))?;
+        let (files, witness) = find(folder, options, stored)?;
         let mut living = Living::default();
         for (file, summary) in summaries.iter().filter(|(file, _)| *file < stored.file) {
             living.restore(*file, files.bytes(*file), summary);
@@ -279,7 +277,7 @@ impl Journal {
         self.next_file()?;
         self.syncing.bear_witness()?;
         self.files.share(to, self.number).map_err(io_error)?;
-        Witness::open(&to.join(WITNESS))?.record(self.syncing.witnessed(), true)
+        Witness::open(&to.join(WITNESS))?.initialize(self.syncing.witnessed())
     }
 
     /// Completes the current file and begins another one.
@@ -290,14 +288,50 @@ impl Journal {
 
     fn begin_file(&mut self) -> Result<(), EngineError> {
         self.syncing.sync()?;
+        self.file = Arc::new(self.files.create(self.number + 1).map_err(io_error)?);
+        // Only now may the completed file be removed: it is not the newest any more.
         self.living.lock().end(self.number, self.length, self.last);
         self.ended.push(self.number);
-        self.file = Arc::new(self.files.create(self.number + 1).map_err(io_error)?);
         (self.number, self.began) = (self.number + 1, self.last + 1);
         (self.at, self.length) = (0, self.file.metadata().map_err(io_error)?.len());
         self.syncing.moved(&self.file, self.last);
         Ok(())
     }
+}
+
+/// The files and the witness in `folder`, which is created if the tables have never seen a journal.
+///
+/// Only the witness and the newest file tell how far the journal reached. Without either, an intact journal cannot be told
+/// from one that has lost its end.
+fn find(folder: &Path, options: JournalOptions, stored: Position) -> Result<(Files, Witness), EngineError> {
+    let gone = |what: &Path| {
+        EngineError::Corruption(format!("{} is missing: acknowledged writes may be lost", what.display()))
+    };
+    let witness_path = folder.join(WITNESS);
+    if stored.file > 0 {
+        for needed in [folder, witness_path.as_path()] {
+            if !needed.try_exists().map_err(io_error)? {
+                return Err(gone(needed));
+            }
+        }
+    }
+    crate::directory::create(folder).map_err(io_error)?;
+    let files = Files::find(folder, options.page_cache_bytes).map_err(io_error)?;
+    // A file is removed only when a later one exists.
+    if files.numbers().last().copied().unwrap_or(0) < stored.file {
+        return Err(gone(&files::path_of(folder, stored.file)));
+    }
+    let mut witness = Witness::open(&witness_path)?;
+    if !witness.is_intact() {
+        if options.sync && stored.sequence > 0 {
+            return Err(EngineError::Corruption(format!(
+                "{} is truncated or damaged",
+                witness_path.display()
+            )));
+        }
+        witness.initialize(0)?;
+    }
+    Ok((files, witness))
 }
 
 fn write_all(mut file: &File, at: u64, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {

@@ -17,6 +17,8 @@ const SYNC_EVERY: Duration = Duration::from_millis(100);
 pub(crate) struct Witness {
     file: File,
     synced: u64,
+    /// Whether a slot was valid when the file was opened.
+    intact: bool,
     turn: u64,
     last_sync: Instant,
 }
@@ -27,10 +29,21 @@ impl Witness {
         let file = file.map_err(io_error)?;
         let mut slots = [0u8; 2 * SLOT_BYTES];
         let read = file.read_at(&mut slots, 0).map_err(io_error)?;
-        let synced = slots[..read].chunks_exact(SLOT_BYTES).filter_map(decode).max().unwrap_or(0);
+        let synced = slots[..read].chunks_exact(SLOT_BYTES).filter_map(decode).max();
         #[allow(clippy::disallowed_methods)]
         let last_sync = Instant::now();
-        Ok(Self { file, synced, turn: 0, last_sync })
+        Ok(Self { file, synced: synced.unwrap_or(0), intact: synced.is_some(), turn: 0, last_sync })
+    }
+
+    /// Whether the file held a valid slot when it was opened.
+    pub(super) fn is_intact(&self) -> bool {
+        self.intact
+    }
+
+    /// Fills both slots of a new file, so that from now on a file without a valid slot is a damaged one.
+    pub(super) fn initialize(&mut self, sequence: u64) -> Result<(), EngineError> {
+        self.record(sequence, false)?;
+        self.record(sequence, true)
     }
 
     /// The highest write known to be synced.

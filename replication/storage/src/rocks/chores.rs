@@ -194,8 +194,15 @@ pub(super) fn empty(store: &Store, file: u64, stop: &AtomicBool) -> Result<(), E
     store.settle()?;
     let files = store.files();
     let (view, ()) = files.view(|| ());
-    let mut contents =
-        Contents::of(files, &view, file).map_err(|error| EngineError::Io(error.to_string()))?;
+    let mut contents = match Contents::of(files, &view, file) {
+        Ok(contents) => contents,
+        // Readers report the loss. The space of the other files must still come back.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            store.stuck(file);
+            return Ok(());
+        }
+        Err(error) => return Err(EngineError::Io(error.to_string())),
+    };
     let named = contents.by_ref().flatten().filter_map(|(key, place)| {
         store.speaks_of(&key, &place).map(|alive| alive.then_some(Moving { key, place })).transpose()
     });

@@ -185,9 +185,7 @@ impl Engines {
             }
             Maintenance::CompleteJournalFile => store.complete_file().expect("completes"),
             Maintenance::MoveValues => {
-                // The view keeps the background thread from removing the file meanwhile.
-                let (_view, numbers) = store.files().view(|| store.files().numbers());
-                if let [oldest, _, ..] = numbers[..] {
+                if let [oldest, _, ..] = store.files().numbers()[..] {
                     chores::empty(store, oldest, &stop).expect("moves");
                 }
             }

@@ -70,6 +70,7 @@ impl Store {
     pub(super) fn open(folder: &Path, options: &RocksOptions) -> Result<Store, EngineError> {
         directory::create(folder).map_err(|error| EngineError::Io(error.to_string()))?;
         compaction::start_thread();
+        require_current(&folder.join("db"))?;
         let db = DB::open_cf_descriptors(&options.database(), folder.join("db"), options.families());
         let db = db.map_err(engine_error).map_err(whole)?;
         let earlier = earlier_witness(&db, folder)?;
@@ -460,6 +461,17 @@ fn summaries(db: &DB, own: &ColumnFamily) -> Result<Vec<(u64, Vec<u8>)>, EngineE
         }
     }
     Ok(found)
+}
+
+/// Without its `CURRENT` file RocksDB would create an empty database and delete the table files it finds there.
+fn require_current(db: &Path) -> Result<(), EngineError> {
+    let mut files = std::fs::read_dir(db).into_iter().flatten().flatten();
+    let has_tables = files.any(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
+    let current = db.join("CURRENT");
+    match has_tables && matches!(current.try_exists(), Ok(false)) {
+        true => Err(EngineError::Corruption(format!("{} is missing", current.display()))),
+        false => Ok(()),
+    }
 }
 
 /// Folders of format 1 have a write-ahead log of RocksDB, and a witness of it. Whether this is one.
