@@ -24,7 +24,7 @@ impl Contents {
     }
 
     /// Whether no record can lie behind those that were read, where files are complete at `file_bytes`. Otherwise the
-    /// writer stopped here, or a head is damaged: both look the same.
+    /// writer stopped here, or a head is damaged or unreadable: both look the same.
     pub fn reached_end(&self, file_bytes: u64) -> bool {
         let filled_it = self.last.start < file_bytes && file_bytes <= self.last.end;
         filled_it || self.last.end >= self.reading.bytes
@@ -36,7 +36,7 @@ impl Iterator for Contents {
 
     fn next(&mut self) -> Option<Self::Item> {
         let begins = self.last.end;
-        let record = self.reading.record(begins)?;
+        let record = self.reading.record(begins).ok()??;
         self.last = begins..begins + record.head.record_bytes();
         let mut at = begins + record.head.values_at();
         let place = |item: Item| {

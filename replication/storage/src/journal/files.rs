@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
+use super::is_unreadable;
 use super::page_cache::Cached;
 use super::record::Place;
 use crate::engine::EngineError;
@@ -175,20 +176,20 @@ impl Files {
         }
     }
 
-    /// The value at a place. Fails with [`EngineError::DamagedValue`] if it is not what was written.
+    /// The value at a place. Fails with [`EngineError::DamagedValue`] if it is unreadable or not what was written.
     pub fn read(&self, view: &View, place: &Place) -> Result<Bytes, EngineError> {
         let damaged = |why: String| {
             EngineError::DamagedValue(format!("journal file {:x}, byte {}: {why}", place.file, place.at))
         };
-        let file = self.open(view, place.file).map_err(|error| match error.kind() {
+        let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::NotFound => damaged("the file is gone".into()),
-            _ => EngineError::Io(error.to_string()),
-        })?;
-        let mut value = vec![0; place.bytes as usize];
-        file.read_exact_at(&mut value, place.at).map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof => damaged("the file ends before".into()),
+            _ if is_unreadable(&error) => damaged(error.to_string()),
             _ => EngineError::Io(error.to_string()),
-        })?;
+        };
+        let file = self.open(view, place.file).map_err(failed)?;
+        let mut value = vec![0; place.bytes as usize];
+        file.read_exact_at(&mut value, place.at).map_err(failed)?;
         self.cached.lock().read(place);
         self.release_pages();
         match crc32c::crc32c(&value) == place.crc {

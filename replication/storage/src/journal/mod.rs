@@ -316,7 +316,8 @@ fn find(folder: &Path, options: JournalOptions, stored: Position) -> Result<(Fil
         }
     }
     crate::directory::create(folder).map_err(io_error)?;
-    let files = Files::find(folder, options.page_cache_bytes).map_err(io_error)?;
+    let files = Files::find(folder, options.page_cache_bytes)
+        .map_err(|error| read_error(folder.display(), &error))?;
     // A file is removed only when a later one exists.
     if files.numbers().last().copied().unwrap_or(0) < stored.file {
         return Err(gone(&files::path_of(folder, stored.file)));
@@ -352,4 +353,16 @@ fn io_error(error: io::Error) -> EngineError {
         io::ErrorKind::StorageFull => EngineError::NoSpace(error.to_string()),
         _ => EngineError::Io(error.to_string()),
     }
+}
+
+/// Whether a read failed because the stored bytes are lost: a bad sector, or a checksum or structure that the file system
+/// found broken.
+pub(crate) fn is_unreadable(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EUCLEAN))
+}
+
+/// The error of reading something that the journal cannot be opened without.
+fn read_error(what: impl std::fmt::Display, error: &io::Error) -> EngineError {
+    let why = format!("{what} cannot be read: {error}");
+    if is_unreadable(error) { EngineError::Corruption(why) } else { EngineError::Io(why) }
 }

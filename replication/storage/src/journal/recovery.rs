@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::files::{Files, View};
 use super::living::Living;
 use super::record::{BLOCK_BYTES, HEAD_BYTES, Head, Item};
-use super::{Position, io_error};
+use super::{Position, io_error, read_error};
 use crate::engine::EngineError;
 
 /// One file while it is read.
@@ -33,6 +33,8 @@ enum Rest {
     Whole(Vec<u8>),
     /// The rows are whole; a value is not.
     ValueDamaged(Vec<u8>),
+    /// The rows are whole; the disk cannot read the values, so nothing suggests that they were never written.
+    ValuesUnreadable(Vec<u8>),
     Damaged,
 }
 
@@ -44,46 +46,49 @@ impl Reading {
     }
 
     /// The record that begins at `at`, if one does.
-    pub(super) fn record(&self, at: u64) -> Option<Record> {
-        let front = self.part(at, HEAD_BYTES)?;
-        let head = Head::peek(front.first_chunk()?).filter(|head| head.file == self.number)?;
-        if at + head.rows_at() > self.bytes {
-            return None;
-        }
-        let front = self.part(at, HEAD_BYTES + head.items_bytes())?;
-        let items = || Item::decode_all(&front[HEAD_BYTES..]).collect();
-        Head::holds(&front).then(|| Record { head, items: items() })
+    pub(super) fn record(&self, at: u64) -> Result<Option<Record>, EngineError> {
+        let head = self.part(at, HEAD_BYTES)?.and_then(|front| Head::peek(front.first_chunk()?));
+        let Some(head) = head.filter(|head| head.file == self.number && at + head.rows_at() <= self.bytes)
+        else {
+            return Ok(None);
+        };
+        let front = self.part(at, HEAD_BYTES + head.items_bytes())?.filter(|front| Head::holds(front));
+        Ok(front.map(|front| Record { head, items: Item::decode_all(&front[HEAD_BYTES..]).collect() }))
     }
 
-    fn part(&self, at: u64, bytes: usize) -> Option<Vec<u8>> {
+    /// `None` if the file ends before. A failed read is an error, never the end of the journal.
+    fn part(&self, at: u64, bytes: usize) -> Result<Option<Vec<u8>>, EngineError> {
         if at + bytes as u64 > self.bytes {
-            return None;
+            return Ok(None);
         }
         let mut part = vec![0; bytes];
-        self.file.read_exact_at(&mut part, at).ok().map(|()| part)
+        let failed = |error| read_error(format_args!("journal file {:x}, byte {at},", self.number), &error);
+        self.file.read_exact_at(&mut part, at).map_err(failed)?;
+        Ok(Some(part))
     }
 
-    fn rest(&self, at: u64, record: &Record) -> Rest {
+    fn rest(&self, at: u64, record: &Record) -> Result<Rest, EngineError> {
         let head = &record.head;
-        let values_bytes = head.values_bytes as usize;
-        let Some(rest) = self.part(at + head.values_at(), values_bytes + head.rows_bytes as usize) else {
-            return Rest::Damaged;
+        let rows = self.part(at + head.rows_at(), head.rows_bytes as usize)?;
+        let Some(rows) = rows.filter(|rows| crc32c::crc32c(rows) == head.rows_crc) else {
+            return Ok(Rest::Damaged);
         };
-        let (mut values, rows) = rest.split_at(values_bytes);
-        if crc32c::crc32c(rows) != head.rows_crc {
-            return Rest::Damaged;
-        }
+        let values = match self.part(at + head.values_at(), head.values_bytes as usize) {
+            Err(EngineError::Corruption(_)) => return Ok(Rest::ValuesUnreadable(rows)),
+            values => values?.unwrap_or_default(),
+        };
+        let mut values = values.as_slice();
         let whole = record.items.iter().all(|item| {
             let value = values.split_off(..item.bytes as usize);
             value.is_some_and(|value| crc32c::crc32c(value) == item.crc)
         });
-        if whole { Rest::Whole(rows.to_vec()) } else { Rest::ValueDamaged(rows.to_vec()) }
+        Ok(if whole { Rest::Whole(rows) } else { Rest::ValueDamaged(rows) })
     }
 
     /// Through which record the disk had synced, as far as records behind `at` say so.
     fn synced_behind(&self, at: u64) -> u64 {
         let blocks = (at / BLOCK_BYTES + 1..=self.bytes / BLOCK_BYTES).map(|block| block * BLOCK_BYTES);
-        blocks.filter_map(|at| self.record(at)).map(|record| record.head.synced).max().unwrap_or(0)
+        blocks.filter_map(|at| self.record(at).ok()?).map(|record| record.head.synced).max().unwrap_or(0)
     }
 }
 
@@ -113,7 +118,7 @@ impl Replay<'_> {
             .iter()
             .map(|number| Reading::open(self.files, &view, *number))
             .collect::<io::Result<_>>()
-            .map_err(io_error)?;
+            .map_err(|error| read_error("a journal file", &error))?;
         // What a process wrote just before it was killed may be in the page cache alone. It reads like everything else,
         // and from here on tables speak of it and Raft counts it towards quorums.
         if self.syncs {
@@ -126,14 +131,14 @@ impl Replay<'_> {
         };
         for (nth, file) in files.iter().enumerate() {
             let mut at = 0;
-            while let Some(record) = file.record(at) {
+            while let Some(record) = file.record(at)? {
                 if record.head.sequence != next {
                     return Err(missing(next, file));
                 }
                 if next > self.stored.sequence {
                     let synced = || self.synced(file, at, &files[nth + 1..]);
-                    match file.rest(at, &record) {
-                        Rest::Whole(rows) => apply(&rows)?,
+                    match file.rest(at, &record)? {
+                        Rest::Whole(rows) | Rest::ValuesUnreadable(rows) => apply(&rows)?,
                         _ if next > synced() => break,
                         Rest::ValueDamaged(rows) => apply(&rows)?,
                         Rest::Damaged => return Err(missing(next, file)),
@@ -160,11 +165,25 @@ impl Replay<'_> {
     }
 
     fn synced(&self, file: &Reading, at: u64, later: &[Reading]) -> u64 {
-        let later = later.iter().filter_map(|file| file.record(0)).map(|record| record.head.synced).max();
+        let later =
+            later.iter().filter_map(|file| file.record(0).ok()?).map(|record| record.head.synced).max();
         self.witnessed.max(file.synced_behind(at)).max(later.unwrap_or(0))
     }
 }
 
 fn missing(sequence: u64, file: &Reading) -> EngineError {
     EngineError::Corruption(format!("write {sequence} is damaged or gone: journal file {:x}", file.number))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_block_is_corruption_and_not_the_end() {
+        // Reads of the unmapped first page of a process fail with EIO.
+        let file = Arc::new(File::open("/proc/self/mem").expect("opens"));
+        let reading = Reading { file, number: 1, bytes: BLOCK_BYTES };
+        assert!(matches!(reading.record(0), Err(EngineError::Corruption(_))));
+    }
 }

@@ -317,3 +317,15 @@ fn after_a_failure_nothing_is_written_any_more() {
     assert!(journal.begin(0).is_err() && journal.syncing().sync().is_err() && journal.next_file().is_err());
     assert_eq!(store.open(Position::default()).expect("opens again"), store.rows);
 }
+
+#[test]
+fn read_that_fails_with_eio_is_a_damaged_value() {
+    let mut store = Store::new();
+    store.write(0..1, true);
+    let file = store.files().pop().expect("a file");
+    std::fs::remove_file(&file).expect("removes");
+    // Reads of the unmapped first page of a process fail with EIO.
+    std::os::unix::fs::symlink("/proc/self/mem", &file).expect("links");
+    let read = store.read(0);
+    assert!(matches!(&read, Err(EngineError::DamagedValue(why)) if why.contains("os error 5")), "{read:?}");
+}

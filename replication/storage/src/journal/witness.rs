@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::io_error;
+use super::{io_error, read_error};
 use crate::engine::EngineError;
 
 const SLOT_BYTES: usize = 16;
@@ -28,7 +28,7 @@ impl Witness {
         let file = OpenOptions::new().create(true).read(true).write(true).truncate(false).open(path);
         let file = file.map_err(io_error)?;
         let mut slots = [0u8; 2 * SLOT_BYTES];
-        let read = file.read_at(&mut slots, 0).map_err(io_error)?;
+        let read = file.read_at(&mut slots, 0).map_err(|error| read_error(path.display(), &error))?;
         let synced = slots[..read].chunks_exact(SLOT_BYTES).filter_map(decode).max();
         #[allow(clippy::disallowed_methods)]
         let last_sync = Instant::now();

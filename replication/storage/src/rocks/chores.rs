@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::gaps::Gap;
 use super::store::{Moving, Store};
 use crate::engine::EngineError;
-use crate::journal::{Contents, Files, View};
+use crate::journal::{Contents, Files, View, is_unreadable};
 
 /// Living messages that are moved at once.
 const STEP_BYTES: usize = 1024 * 1024;
@@ -197,7 +197,7 @@ pub(super) fn empty(store: &Store, file: u64, stop: &AtomicBool) -> Result<(), E
     let mut contents = match Contents::of(files, &view, file) {
         Ok(contents) => contents,
         // Readers report the loss. The space of the other files must still come back.
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound || is_unreadable(&error) => {
             store.stuck(file);
             return Ok(());
         }
