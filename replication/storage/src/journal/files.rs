@@ -112,6 +112,11 @@ impl Files {
         Ok(file)
     }
 
+    /// A handle for recovery to write an existing file with.
+    pub(super) fn open_to_write(&self, number: u64) -> io::Result<File> {
+        File::options().write(true).open(path_of(&self.folder, number))
+    }
+
     /// Lets a file go. It is there for whoever has a view of before.
     pub fn remove(&self, number: u64) {
         let stored = Arc::make_mut(&mut self.known.write()).remove(&number);

@@ -27,12 +27,22 @@ pub(super) struct Piece {
 
 impl Piece {
     /// Tells the kernel that its pages are not needed. It is advice: nothing is lost by it, and nothing if it is not taken.
-    #[allow(unsafe_code)]
     pub(super) fn release(self, file: &File) {
-        let (at, bytes) = (self.at as libc::off_t, PIECE_BYTES as libc::off_t);
-        // SAFETY: the descriptor is open while `file` is borrowed, and no memory is handed over.
-        let _ = unsafe { libc::posix_fadvise(file.as_raw_fd(), at, bytes, libc::POSIX_FADV_DONTNEED) };
+        release(file, self.at, PIECE_BYTES);
     }
+}
+
+/// Tells the kernel to drop the clean pages of a file from the piece that holds byte `at` to the end.
+pub(super) fn release_from(file: &File, at: u64) {
+    release(file, at - at % PIECE_BYTES, 0);
+}
+
+/// Zero `bytes` reach to the end of the file.
+#[allow(unsafe_code)]
+fn release(file: &File, at: u64, bytes: u64) {
+    let (at, bytes) = (at as libc::off_t, bytes as libc::off_t);
+    // SAFETY: the descriptor is open while `file` is borrowed, and no memory is handed over.
+    let _ = unsafe { libc::posix_fadvise(file.as_raw_fd(), at, bytes, libc::POSIX_FADV_DONTNEED) };
 }
 
 /// The pieces that were used and not given back. Readers can't push out what was written: others at the end of a log need it.

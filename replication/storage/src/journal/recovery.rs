@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::files::{Files, View};
 use super::living::Living;
 use super::record::{BLOCK_BYTES, HEAD_BYTES, Head, Item};
-use super::{Position, io_error, read_error};
+use super::{Position, io_error, page_cache, read_error};
 use crate::engine::EngineError;
 
 /// One file while it is read.
@@ -119,10 +119,8 @@ impl Replay<'_> {
             .map(|number| Reading::open(self.files, &view, *number))
             .collect::<io::Result<_>>()
             .map_err(|error| read_error("a journal file", &error))?;
-        // What a process wrote just before it was killed may be in the page cache alone. It reads like everything else,
-        // and from here on tables speak of it and Raft counts it towards quorums.
         if self.syncs {
-            files.iter().try_for_each(|reading| reading.file.sync_data()).map_err(io_error)?;
+            files.iter().try_for_each(|file| self.make_durable(file))?;
         }
         let mut next = match numbers.first() {
             Some(first) if *first == self.stored.file => self.stored.file_began,
@@ -162,6 +160,32 @@ impl Replay<'_> {
             // Tables may reach the disk before records do that nobody had asked to sync.
             false => Ok((next - 1).max(self.stored.sequence)),
         }
+    }
+
+    /// Makes sure that the disk has the records of a file that the witness does not vouch for: from here on tables refer to
+    /// them and Raft counts them towards quorums.
+    ///
+    /// After a kill they may be in dirty pages, which a sync writes. After a failed sync they are in pages that the kernel
+    /// has marked clean, so that every later sync succeeds without writing them. Those pages are dropped, to see what the
+    /// disk has; and as dropping is only advice, the records that are still there are written again.
+    fn make_durable(&self, file: &Reading) -> Result<(), EngineError> {
+        file.file.sync_data().map_err(io_error)?;
+        let mut from = 0;
+        while let Some(record) = file.record(from)?.filter(|record| record.head.sequence <= self.witnessed) {
+            from += record.head.record_bytes();
+        }
+        page_cache::release_from(&file.file, from);
+        let writable = self.files.open_to_write(file.number).map_err(io_error)?;
+        let mut at = from;
+        while let Some(record) = file.record(at)? {
+            let bytes = record.head.record_bytes().min(file.bytes - at);
+            // Replay decides what a record costs that cannot be read.
+            if let Ok(Some(whole)) = file.part(at, bytes as usize) {
+                writable.write_all_at(&whole, at).map_err(io_error)?;
+            }
+            at += bytes;
+        }
+        writable.sync_data().map_err(io_error)
     }
 
     fn synced(&self, file: &Reading, at: u64, later: &[Reading]) -> u64 {

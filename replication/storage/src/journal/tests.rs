@@ -329,3 +329,31 @@ fn read_that_fails_with_eio_is_a_damaged_value() {
     let read = store.read(0);
     assert!(matches!(&read, Err(EngineError::DamagedValue(why)) if why.contains("os error 5")), "{read:?}");
 }
+
+/// Bytes that this thread has fetched from a disk, and bytes of pages that it has made dirty.
+fn disk_traffic() -> [u64; 2] {
+    let counters = std::fs::read_to_string("/proc/thread-self/io").expect("reads");
+    ["read_bytes: ", "write_bytes: "].map(|name| {
+        let value = counters.lines().find_map(|line| line.strip_prefix(name));
+        value.expect("a counter").parse().expect("a number")
+    })
+}
+
+/// A failed sync leaves a record that is not witnessed in clean pages, whatever the disk has. So does this test.
+#[test]
+fn recovery_does_not_trust_clean_pages_of_unwitnessed_records() {
+    const BYTES: u64 = 1024 * 1024;
+    let mut store = Store::on_a_disk();
+    store.write(0..1, true);
+    let journal = store.journal.as_mut().expect("open");
+    let (mut draft, value) = (journal.begin(1).expect("begins"), vec![7; BYTES as usize]);
+    draft.put([1; KEY_BYTES], [&value, &[]]);
+    journal.commit(draft, b"unwitnessed").expect("writes");
+    journal.syncing().sync().expect("syncs");
+    let before = disk_traffic();
+    assert_eq!(store.open(Position::default()).expect("opens").len(), 2);
+    let after = disk_traffic();
+    // Dropping pages is advice: a few may stay.
+    assert!(after[0] - before[0] >= BYTES / 2, "the record was read from the page cache");
+    assert!(after[1] - before[1] >= BYTES, "the record was not written again");
+}
