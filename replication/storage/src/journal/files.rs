@@ -25,25 +25,33 @@ const SPARE: &str = "spare";
 /// given back one at a time, because to free gigabytes at once holds up every sync. Only the last one stays: where a disk is
 /// full, publishing waits for their space.
 #[derive(Default)]
-struct Spares(Mutex<VecDeque<PathBuf>>);
+struct Spares(Mutex<VecDeque<Spare>>);
+
+struct Spare {
+    path: PathBuf,
+    /// As [`Stored::tainted`].
+    tainted: bool,
+}
 
 impl Spares {
     /// Takes a file that nobody needs.
-    fn keep(&self, path: &Path) -> io::Result<()> {
+    fn keep(&self, path: &Path, tainted: bool) -> io::Result<()> {
         // A copy that was kept aside has it as well.
         if path.metadata()?.nlink() > 1 {
             return std::fs::remove_file(path);
         }
         let spare = path.with_extension(SPARE);
         std::fs::rename(path, &spare)?;
-        self.0.lock().push_back(spare);
+        self.0.lock().push_back(Spare { path: spare, tainted });
         Ok(())
     }
 
-    /// Makes one of them the file at `path`: the latest, which may still have pages in memory.
+    /// Makes one of them the file at `path`: the latest that is not tainted, which may still have pages in memory.
     fn reuse(&self, path: &Path) -> bool {
-        let spare = self.0.lock().pop_back();
-        spare.is_some_and(|spare| std::fs::rename(spare, path).is_ok())
+        let mut spares = self.0.lock();
+        let spare = spares.iter().rposition(|spare| !spare.tainted).and_then(|nth| spares.remove(nth));
+        drop(spares);
+        spare.is_some_and(|spare| std::fs::rename(spare.path, path).is_ok())
     }
 }
 
@@ -51,19 +59,22 @@ impl Spares {
 struct Stored {
     path: PathBuf,
     goes: AtomicBool,
+    /// A message in it may pass for a record of the file that overwrites it. Assumed of files that an earlier run wrote.
+    tainted: AtomicBool,
     spares: Arc<Spares>,
 }
 
 impl Stored {
-    fn new(path: PathBuf, spares: &Arc<Spares>) -> Arc<Self> {
-        Arc::new(Self { path, goes: AtomicBool::new(false), spares: Arc::clone(spares) })
+    fn new(path: PathBuf, tainted: bool, spares: &Arc<Spares>) -> Arc<Self> {
+        let (goes, tainted) = (AtomicBool::new(false), AtomicBool::new(tainted));
+        Arc::new(Self { path, goes, tainted, spares: Arc::clone(spares) })
     }
 }
 
 impl Drop for Stored {
     fn drop(&mut self) {
         if self.goes.load(Ordering::Relaxed)
-            && let Err(error) = self.spares.keep(&self.path)
+            && let Err(error) = self.spares.keep(&self.path, self.tainted.load(Ordering::Relaxed))
         {
             tracing::warn!(file = %self.path.display(), %error, "a file that nobody needs could not be removed");
         }
@@ -92,9 +103,9 @@ impl Files {
         for entry in std::fs::read_dir(folder)? {
             let path = entry?.path();
             if let Some(number) = number_of(&path) {
-                known.insert(number, Stored::new(path, &spares));
+                known.insert(number, Stored::new(path, true, &spares));
             } else if path.extension().is_some_and(|extension| extension == SPARE) {
-                spares.0.lock().push_back(path);
+                spares.0.lock().push_back(Spare { path, tainted: true });
             }
         }
         let (open, cached) = (Mutex::default(), Mutex::new(Cached::new(page_cache_bytes)));
@@ -107,7 +118,7 @@ impl Files {
         let reused = self.spares.reuse(&path);
         let file = File::options().create_new(!reused).read(true).write(true).open(&path)?;
         File::open(&self.folder)?.sync_all()?;
-        let stored = Stored::new(path, &self.spares);
+        let stored = Stored::new(path, false, &self.spares);
         Arc::make_mut(&mut self.known.write()).insert(number, stored);
         Ok(file)
     }
@@ -115,6 +126,13 @@ impl Files {
     /// A handle for recovery to write an existing file with.
     pub(super) fn open_to_write(&self, number: u64) -> io::Result<File> {
         File::options().write(true).open(path_of(&self.folder, number))
+    }
+
+    /// A block of this file looks like the head of a record and is none.
+    pub(super) fn taint(&self, number: u64) {
+        if let Some(stored) = self.known.read().get(&number) {
+            stored.tainted.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Lets a file go. It is there for whoever has a view of before.
@@ -136,7 +154,7 @@ impl Files {
     /// Gives the oldest of those back. To be called again after a while.
     pub fn free_spare(&self) {
         let oldest = self.spares.0.lock().pop_front();
-        if let Some(path) = oldest
+        if let Some(Spare { path, .. }) = oldest
             && let Err(error) = std::fs::remove_file(&path)
         {
             tracing::warn!(file = %path.display(), %error, "a file that nobody needs could not be removed");

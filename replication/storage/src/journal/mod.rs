@@ -9,6 +9,8 @@
 
 mod contents;
 mod files;
+#[cfg(test)]
+mod imitation_tests;
 mod living;
 mod page_cache;
 mod record;
@@ -243,6 +245,9 @@ impl Journal {
         let padding = head.record_bytes() - head.rows_at() - rows.len() as u64;
         let parts = [&front[..]].into_iter().chain(draft.values).chain([rows, &ZEROS[..padding as usize]]);
         let mut parts: Vec<IoSlice<'_>> = parts.filter(|part| !part.is_empty()).map(IoSlice::new).collect();
+        if record::imitates_head(parts.iter().map(|part| &**part)) {
+            self.files.taint(self.number);
+        }
         write_all(&self.file, self.at, &mut parts).map_err(io_error)?;
         (self.last, self.at) = (head.sequence, self.at + head.record_bytes());
         if self.at > self.length {

@@ -100,6 +100,22 @@ impl Head {
     }
 }
 
+/// Whether a block other than the first of the record made of `parts` may begin like a head.
+pub(crate) fn imitates_head<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> bool {
+    // From the beginning of the part at hand.
+    let mut next_block = BLOCK_BYTES as usize;
+    for part in parts {
+        while next_block < part.len() {
+            if MAGIC.starts_with(&part[next_block..part.len().min(next_block + MAGIC.len())]) {
+                return true;
+            }
+            next_block += BLOCK_BYTES as usize;
+        }
+        next_block -= part.len();
+    }
+    false
+}
+
 /// What is said of one value in front of the values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Item {
@@ -181,6 +197,17 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn imitated_head_is_found_at_block_starts_however_the_record_is_split() {
+        for (at, found) in [(0, false), (4_095, false), (4_096, true), (4_097, false), (8_192, true)] {
+            let mut record = vec![1; 9_000];
+            record[at..at + 4].copy_from_slice(&MAGIC);
+            for split in [0, 100, 4_096, 4_098, 8_193, 9_000] {
+                assert_eq!(imitates_head([&record[..split], &record[split..]]), found, "{at}, {split}");
+            }
+        }
+    }
 
     proptest! {
         #[test]

@@ -85,10 +85,20 @@ impl Reading {
         Ok(if whole { Rest::Whole(rows) } else { Rest::ValueDamaged(rows) })
     }
 
-    /// Through which record the disk had synced, as far as records behind `at` say so.
-    fn synced_behind(&self, at: u64) -> u64 {
-        let blocks = (at / BLOCK_BYTES + 1..=self.bytes / BLOCK_BYTES).map(|block| block * BLOCK_BYTES);
-        blocks.filter_map(|at| self.record(at).ok()?).map(|record| record.head.synced).max().unwrap_or(0)
+    /// Through which record the disk had synced, as far as the records from `at` on say so. Record `next` belongs at `at`.
+    ///
+    /// A message may look like a record, so values are not searched, and a head counts only where it could stand: every
+    /// record takes a block or more, and is written before it is synced.
+    fn synced_behind(&self, at: u64, next: u64) -> u64 {
+        let (mut block, mut synced) = (at, 0);
+        while block < self.bytes {
+            let possible = next..=next.saturating_add((block - at) / BLOCK_BYTES);
+            let head = self.record(block).ok().flatten().map(|record| record.head);
+            let head = head.filter(|head| possible.contains(&head.sequence) && head.synced < head.sequence);
+            synced = synced.max(head.map_or(0, |head| head.synced));
+            block += head.map_or(BLOCK_BYTES, |head| head.record_bytes());
+        }
+        synced
     }
 }
 
@@ -130,11 +140,14 @@ impl Replay<'_> {
         for (nth, file) in files.iter().enumerate() {
             let mut at = 0;
             while let Some(record) = file.record(at)? {
-                if record.head.sequence != next {
-                    return Err(missing(next, file));
+                match record.head.sequence == next {
+                    true => {}
+                    false if at == 0 => return Err(missing(next, file)),
+                    // Within a file the writer skips no number: this is a message from the file's earlier use.
+                    false => break,
                 }
                 if next > self.stored.sequence {
-                    let synced = || self.synced(file, at, &files[nth + 1..]);
+                    let synced = || self.synced(file, at, next, &files[nth + 1..]);
                     match file.rest(at, &record)? {
                         Rest::Whole(rows) | Rest::ValuesUnreadable(rows) => apply(&rows)?,
                         _ if next > synced() => break,
@@ -148,7 +161,7 @@ impl Replay<'_> {
                 next += 1;
                 at += record.head.record_bytes();
             }
-            if next <= file.synced_behind(at) {
+            if next <= file.synced_behind(at, next) {
                 return Err(missing(next, file));
             }
             living.end(file.number, file.bytes, next - 1);
@@ -188,10 +201,10 @@ impl Replay<'_> {
         writable.sync_data().map_err(io_error)
     }
 
-    fn synced(&self, file: &Reading, at: u64, later: &[Reading]) -> u64 {
+    fn synced(&self, file: &Reading, at: u64, next: u64, later: &[Reading]) -> u64 {
         let later =
             later.iter().filter_map(|file| file.record(0).ok()?).map(|record| record.head.synced).max();
-        self.witnessed.max(file.synced_behind(at)).max(later.unwrap_or(0))
+        self.witnessed.max(file.synced_behind(at, next)).max(later.unwrap_or(0))
     }
 }
 
