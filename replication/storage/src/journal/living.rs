@@ -87,6 +87,15 @@ impl Living {
         self.files.values().flat_map(|held| held.spans.keys().copied()).collect()
     }
 
+    /// The files that may hold a value of this key.
+    pub fn spanning(&self, key: &[u8]) -> Vec<u64> {
+        let key = bound(key);
+        let spans = |held: &Held| {
+            held.spans.get(&group_of(key)).is_some_and(|span| (span.first..=span.last).contains(&key))
+        };
+        self.files.iter().filter(|(_, held)| spans(held)).map(|(file, _)| *file).collect()
+    }
+
     /// Ranges of keys outside of which nothing in a file is alive.
     pub fn ranges(&self, file: u64) -> Vec<Range> {
         let spans = self.files.get(&file).map(|held| held.spans.values()).into_iter().flatten();

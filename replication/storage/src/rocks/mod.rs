@@ -6,6 +6,7 @@ mod compaction;
 mod failure;
 mod gaps;
 mod options;
+mod salvage;
 mod snapshot;
 mod store;
 

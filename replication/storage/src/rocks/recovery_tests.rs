@@ -1,7 +1,10 @@
 //! What opening the engine makes of a directory that is new, incomplete or left by a crash.
 
+use meridian_model::GroupId;
+
 use super::tests::as_it_lies;
 use super::*;
+use crate::keys::{entry, log, meta};
 
 fn open(directory: &Path) -> Result<RocksEngine, EngineError> {
     RocksEngine::open(directory, &RocksOptions::default())
@@ -77,4 +80,30 @@ fn engine_that_never_synced_opens_with_syncing_switched_on() {
     let options = RocksOptions { unsafe_no_sync: true, ..RocksOptions::default() };
     write(&RocksEngine::open(directory.path(), &options).expect("opens"), b"row");
     assert!(open(directory.path()).expect("opens").get(Family::Meta, b"row").expect("reads").is_some());
+}
+
+/// Writes entries of these terms and indexes, purges through index 1, and drops the row of entry 2 as well. Returns the term
+/// that entry 2 has after a restart.
+fn term_of_dropped_entry(entries: &[(u64, u64)]) -> Option<u64> {
+    let (directory, group) = (tempfile::tempdir().expect("a directory"), GroupId(4));
+    let engine = open(directory.path()).expect("opens");
+    let (mut set, body) = (WriteSet::default(), [7; 1_000]);
+    for (term, index) in entries {
+        let head = entry::header(*term, *index, entry::EntryKind::Command, &body);
+        set.put(Family::Log, log::encode(group, *index), [&head[..], &body].concat());
+    }
+    set.put(Family::Meta, meta::encode(group, meta::Fact::Purged), meta::encode_position(1, 1));
+    set.delete_range(Family::Log, log::range(group, 0, 3));
+    engine.write(&[set], true).expect("writes");
+    drop(engine);
+    let found =
+        open(directory.path()).expect("opens").get(Family::Log, &log::encode(group, 2)).expect("reads");
+    found.map(|value| entry::decode(value).expect("is intact").term)
+}
+
+#[test]
+fn entry_dropped_behind_the_purge_point_is_recovered_from_the_journal() {
+    assert_eq!(term_of_dropped_entry(&[(1, 1), (1, 2), (1, 3)]), Some(1));
+    assert_eq!(term_of_dropped_entry(&[(1, 1), (1, 2), (2, 2), (2, 3)]), Some(2), "not the truncated one");
+    assert_eq!(term_of_dropped_entry(&[(1, 1), (1, 2), (3, 3)]), None, "it may have been truncated");
 }

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, Direction, FlushOptions, IteratorMode, ReadOptions, WriteBatch};
 
 use super::failure::{engine_error, whole};
-use super::{Closed, RocksOptions, aside, compaction};
+use super::{Closed, RocksOptions, aside, compaction, salvage};
 use crate::directory;
 use crate::engine::{EngineError, Family, KeyValue, Range, Value, Write, WriteSet};
 use crate::journal::{
@@ -121,6 +121,7 @@ impl Store {
             rows.seek(&from);
             rows.status().map_err(engine_error)?;
             let first = rows.key().map_or(to, <[u8]>::to_vec);
+            let first = salvage::entry_before(self, &first)?.unwrap_or(first);
             self.living.lock().delete(&Range { from, to: first });
         }
         Ok(())
@@ -354,6 +355,11 @@ impl Store {
     /// A file whose living messages should make room, if there is much garbage.
     pub(super) fn crowded(&self) -> Option<u64> {
         self.living.lock().worst(self.file_bytes)
+    }
+
+    /// The journal files that may hold a value of this key.
+    pub(super) fn files_spanning(&self, key: &[u8]) -> Vec<u64> {
+        self.living.lock().spanning(key)
     }
 
     /// Whether the row of a key still speaks of this place.
