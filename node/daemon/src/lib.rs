@@ -1,5 +1,6 @@
 //! The daemon: one node, wired from its rooms.
 
+mod advertised;
 mod arrival;
 pub mod authentication;
 pub mod comparison;

@@ -17,6 +17,7 @@ use meridian_storage::{Disk, EngineError, Writer, WriterHandle};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::advertised::{self, Advertised, BoundAddresses};
 use crate::authentication::Authenticate;
 use crate::comparison::Comparison;
 use crate::control_plane::ControlPlane;
@@ -76,6 +77,12 @@ pub enum NodeError {
         /// Why.
         error: std::io::Error,
     },
+    /// The raft listener has a wildcard address, and nothing says how other nodes reach it.
+    #[error(
+        "listen.raft is {0}, which other nodes cannot connect to, and no node of cluster.nodes has a route from here \
+         that would show this node's address: set listen.advertise_raft"
+    )]
+    NoAdvertisedAddress(String),
     /// TLS is not fit for use.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -150,23 +157,6 @@ fn founders(config: &Config) -> Arc<AddressBook> {
     book
 }
 
-/// Where others reach this node.
-fn advertised(config: &ListenConfig, listeners: &Listeners) -> NodeAddresses {
-    let or_bound =
-        |told: &Option<String>, bound: &Bound| told.clone().unwrap_or_else(|| bound.address.clone());
-    NodeAddresses {
-        client: or_bound(&config.advertise_client, &listeners.client),
-        raft: or_bound(&config.advertise_raft, &listeners.raft),
-    }
-}
-
-/// Where other regions reach this node.
-fn advertised_geo(config: &ListenConfig, listeners: &Listeners) -> Option<String> {
-    let bound = listeners.geo.as_ref()?;
-    let told = config.advertise_geo.clone();
-    Some(told.unwrap_or_else(|| bound.address.clone()))
-}
-
 fn space(watched: Option<PathBuf>) -> Arc<dyn DiskSpace> {
     match watched {
         Some(folder) => Arc::new(FileSystem(folder)),
@@ -219,11 +209,11 @@ impl Node {
         let tls = load_tls(&config, own).await?;
         let listeners = bind_all(&parts.listen, &config.listen).await?;
         let admin = listeners.admin.as_ref().map(|bound| bound.address.clone());
-        let geo = advertised_geo(&config.listen, &listeners);
+        let bound = BoundAddresses::from(&listeners);
+        let Advertised { addresses, geo } = advertised::of(&config, bound).await?;
         let dialed = Arc::clone(&parts.dial);
         let secured = tls.as_ref().map(|tls| Arc::new(TlsDial::new(Arc::clone(tls) as _)) as Arc<dyn Dial>);
         let dial = secured.unwrap_or(parts.dial);
-        let addresses = advertised(&config.listen, &listeners);
         let format = StorageFormat::open(parts.disk.clone(), parts.watched_folder.clone()).await?;
         writer_thread::start(parts.writer, parts.writer_thread).map_err(NodeError::Control)?;
         let clocks = ClockBook::new(own, Arc::clone(&parts.clock));

@@ -169,3 +169,15 @@ fn logs_are_json_where_asked() {
     assert_eq!(line["level"], "INFO", "{line}");
     assert_eq!(server.stop(), Some(0));
 }
+
+#[test]
+fn name_in_cluster_nodes_is_advertised_instead_of_the_bound_ip() {
+    let lone = Lone::new();
+    let path = lone.config(1, "lone", "");
+    let text = std::fs::read_to_string(&path).expect("read");
+    std::fs::write(&path, text.replacen("127.0.0.1", "localhost", 2)).expect("written");
+    let _server = Server::start(&["serve", "--config", &path]);
+    let ready = lone.ready();
+    assert_eq!(ready["client"], format!("localhost:{}", lone.port));
+    assert_eq!(ready["raft"], format!("localhost:{}", lone.port + 1));
+}
