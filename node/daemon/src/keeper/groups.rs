@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use futures::StreamExt;
-use meridian_model::topology::Placement;
+use meridian_model::topology::{Placement, Replica};
 use meridian_model::{GroupId, ReplicaId};
 use meridian_raft::{Group, GroupIdentity};
 use meridian_storage::keys::{index, log, meta, state};
@@ -40,6 +40,13 @@ pub(super) async fn keep(keeper: Keeper) {
     }
 }
 
+/// Whether the `left` founders that were not replaced may initialize a group that had `all`. The group may have run
+/// without this replica, so every quorum of those left must overlap every quorum of the original founders.
+fn may_initialize(left: usize, all: usize) -> bool {
+    let quorum = |voters: usize| voters / 2 + 1;
+    left > 0 && quorum(left) + quorum(all) > all
+}
+
 impl Keeper {
     /// The partitions with a replica for this life of this node. `None` until the control state can be trusted
     /// to be as new as this node's own registration.
@@ -48,9 +55,8 @@ impl Keeper {
             let registered =
                 machine.node(self.own).is_some_and(|record| record.incarnation == self.incarnation);
             let here = |placement: &Placement| {
-                let mine = |replica: &&meridian_model::topology::Replica| {
-                    replica.node == self.own && replica.incarnation == self.incarnation
-                };
+                let mine =
+                    |replica: &&Replica| replica.node == self.own && replica.incarnation == self.incarnation;
                 // A copy on its way out is still needed: the group has not voted it out yet.
                 let leaving = machine.leaving(placement.group);
                 let copy = placement.replicas.iter().chain(leaving).find(mine)?;
@@ -110,12 +116,14 @@ impl Keeper {
 
     /// Founds a new group. The node that should lead does it at once; the others only if it does not.
     fn found(&self, placement: &Placement, group: std::sync::Arc<Group>) {
-        let founders =
-            placement.replicas.iter().filter(|replica| placement.founders.contains(&replica.replica));
+        let leaving = self.control.look(|machine| machine.leaving(placement.group).copied().collect());
+        let leaving: Vec<Replica> = leaving.unwrap_or_default();
+        let founders = placement.replicas.iter().chain(&leaving);
+        let founders = founders.filter(|replica| placement.founders.contains(&replica.replica));
         let voters: BTreeMap<_, _> = founders.map(|replica| (replica.replica, replica.node)).collect();
-        if voters.len() != placement.founders.len() {
-            // A founder was replaced meanwhile; the rest hold the group or nobody does.
-            tracing::warn!(group = %group.id(), "not all founders are left");
+        if !may_initialize(voters.len(), placement.founders.len()) {
+            tracing::warn!(group = %group.id(), "too few founders are left: this replica waits for a leader");
+            return;
         }
         let at_once = placement.preferred_leader == self.own;
         tokio::spawn(async move {
@@ -162,5 +170,20 @@ impl Keeper {
         self.parts.writer.write(set, Durability::Synced).await?;
         self.parts.disk.forget_damage(group);
         Ok(self.parts.disk.read(move |engine| engine.reclaim(Family::Log, &log::all(group))).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn remaining_founders_initialize_only_if_their_quorum_overlaps_the_original_ones() {
+        for (left, all) in [(1, 1), (1, 2), (2, 3), (3, 3), (4, 5)] {
+            assert!(may_initialize(left, all), "{left} of {all}");
+        }
+        for (left, all) in [(0, 1), (1, 3), (1, 4), (3, 5)] {
+            assert!(!may_initialize(left, all), "{left} of {all}");
+        }
     }
 }
