@@ -137,6 +137,28 @@ impl DataFolder {
         Ok(Self { path: path.to_path_buf(), incarnation, may_only_join, _lock: lock })
     }
 
+    /// Draws a new incarnation if the engine's directory is missing or empty: the replicas of the old one are gone, and
+    /// their ids must not vote again. To be called before the engine is opened.
+    pub fn renew_if_engine_is_gone(
+        &mut self,
+        node: NodeId,
+        cluster: &str,
+        draw: impl FnOnce() -> u128,
+    ) -> Result<(), FolderError> {
+        let has_engine = match fs::read_dir(self.engine()) {
+            Ok(mut entries) => {
+                entries.any(|entry| !entry.is_ok_and(|entry| entry.file_name() == "lost+found"))
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+            Err(error) => return Err(FolderError::Io { path: self.engine(), error }),
+        };
+        if !has_engine {
+            let incarnation = Incarnation::from_u128(draw());
+            self.incarnation = found(&self.path, node, cluster, incarnation, self.may_only_join)?;
+        }
+        Ok(())
+    }
+
     /// This life of the folder.
     pub fn incarnation(&self) -> Incarnation {
         self.incarnation

@@ -151,6 +151,7 @@ pub(crate) async fn start(config: Config, opened: &mut Vec<Opened>) -> Result<No
     let id = NodeId(config.node.id);
     let name = config.cluster.name.clone();
     let mut folder = DataFolder::open(&config.node.data, id, &name, draw)?;
+    folder.renew_if_engine_is_gone(id, &name, draw)?;
     let options = RocksOptions {
         cache_bytes: config.storage.cache_bytes,
         memtable_bytes: config.storage.memtable_bytes,

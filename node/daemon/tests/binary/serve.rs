@@ -181,3 +181,19 @@ fn name_in_cluster_nodes_is_advertised_instead_of_the_bound_ip() {
     assert_eq!(ready["client"], format!("localhost:{}", lone.port));
     assert_eq!(ready["raft"], format!("localhost:{}", lone.port + 1));
 }
+
+#[test]
+fn node_whose_engine_directory_is_gone_starts_as_a_new_incarnation() {
+    let lone = Lone::new();
+    let incarnation = || {
+        let server = lone.serve("");
+        server.says("registered");
+        assert_eq!(server.stop(), Some(0));
+        let identity = std::fs::read(lone.folder.path().join("data/meridian.json")).expect("read");
+        serde_json::from_slice::<Value>(&identity).expect("JSON")["incarnation"].clone()
+    };
+    let first = incarnation();
+    assert_eq!(incarnation(), first);
+    std::fs::remove_dir_all(lone.folder.path().join("data/engine")).expect("removed");
+    assert_ne!(incarnation(), first);
+}
