@@ -546,6 +546,9 @@ pub struct Hello {
     pub level_min: u32,
     #[prost(uint32, tag = "6")]
     pub level_max: u32,
+    /// host:port of the sender's raft listener. The receiver tries it if the address it has fails.
+    #[prost(string, tag = "10")]
+    pub raft_address: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExchangeRequest {
@@ -815,6 +818,12 @@ pub struct ProbeRequest {
     /// An upgrade is being finalized: raise the storage format to this feature level before answering. Zero: do not.
     #[prost(uint32, tag = "5")]
     pub prepare_level: u32,
+    /// The cluster of the asking node. Empty while it has none.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub cluster_id: ::prost::bytes::Bytes,
+    /// host:port of the asking node's raft listener. The receiver tries it if the address it has fails.
+    #[prost(string, tag = "7")]
+    pub raft_address: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProbeResponse {
@@ -853,6 +862,12 @@ pub struct ProbeResponse {
     pub level_min: u32,
     #[prost(uint32, tag = "12")]
     pub level_max: u32,
+    /// With `founders`: the id of the cluster that they form. Empty or zero: its first leader draws one.
+    #[prost(bytes = "bytes", tag = "13")]
+    pub planned_cluster_id: ::prost::bytes::Bytes,
+    /// With `founders`: the feature level at which that cluster starts. Zero: level 1.
+    #[prost(uint32, tag = "14")]
+    pub planned_level: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeControlRequest {

@@ -46,6 +46,7 @@ pub(in crate::targets) fn seeds() -> Vec<Vec<u8>> {
         protocol_version: 1,
         level_min: 1,
         level_max: 2,
+        raft_address: "n1:2".into(),
     };
     let frame =
         pb::ExchangeRequest { hello: Some(hello), calls: calls.collect(), clock_ms: 9, ..Default::default() };
@@ -62,6 +63,8 @@ pub(in crate::targets) fn seeds() -> Vec<Vec<u8>> {
         incarnation: vec![4; 16].into(),
         with_groups: true,
         prepare_level: 2,
+        cluster_id: vec![5; 16].into(),
+        raft_address: "n1:2".into(),
     };
     let seeds = [
         (0, frame.encode_to_vec()),
@@ -106,6 +109,8 @@ fn answers() -> Vec<(u8, Vec<u8>)> {
         leads: 3,
         level_min: 1,
         level_max: 2,
+        planned_cluster_id: vec![5; 16].into(),
+        planned_level: 2,
     };
     let proposed =
         pb::ProposeControlResponse { reply: vec![17, 0, 0].into(), leader_node: Some(2), not_leader: true };

@@ -1,5 +1,6 @@
 //! To which cluster a node belongs: what is proposed for one is never done in another, wherever addresses lead.
 
+use meridian_model::ClusterId;
 use meridian_model::feature::LevelRange;
 use meridian_proto::internal::Membership;
 use tonic::Status;
@@ -7,10 +8,14 @@ use tonic::Status;
 use super::ControlPlane;
 
 impl ControlPlane {
+    /// The id in the control state here, also while the replica is catching up. `None` before the cluster is formed.
+    pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
+        self.group()?.view().control(|machine| machine.cluster_id())?
+    }
+
     /// The cluster this node belongs to, as far as it knows.
     pub(crate) fn membership(&self) -> Membership {
-        let formed = self.look(|machine| machine.cluster_id()).flatten();
-        let known = formed.unwrap_or_else(|| self.links.addresses().cluster());
+        let known = self.cluster_id().unwrap_or_else(|| self.links.addresses().cluster());
         let cluster_id = if known.is_nil() { Vec::new() } else { known.0.to_vec() };
         let LevelRange { min, max } = LevelRange::SUPPORTED;
         Membership {

@@ -11,7 +11,7 @@ use meridian_proto::internal as pb;
 use meridian_proto::internal::peer_service_server::PeerService;
 use meridian_proto::requests;
 use meridian_raft::Registry;
-use meridian_raft::network::{Links, RaftService, Speaker};
+use meridian_raft::network::{AddressSource, Links, RaftService, Speaker};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::attach::{self, AttachStream};
@@ -58,10 +58,11 @@ impl Peer {
         futures::future::join_all(led).await.into_iter().flatten().collect()
     }
 
+    /// The members' addresses as this node uses them, which may be newer than the registered ones.
     fn addresses(&self) -> BTreeMap<u64, String> {
-        let known = self.control.look(|machine| {
-            machine.nodes().map(|record| (record.node.0, record.addresses.raft.clone())).collect()
-        });
+        let in_use = |node: NodeId| Some((node.0, self.links.addresses().get(node)?));
+        let known =
+            self.control.look(|machine| machine.nodes().filter_map(|record| in_use(record.node)).collect());
         known.unwrap_or_default()
     }
 
@@ -105,8 +106,13 @@ impl PeerService for Peer {
         let speaker = speaker(&request);
         let request = request.into_inner();
         speaker.check(request.from_node)?;
-        let cluster_name = request.cluster_name;
-        self.control.admit(&pb::Membership { cluster_name, ..Default::default() })?;
+        let (cluster_name, cluster_id) = (request.cluster_name, request.cluster_id);
+        let has_cluster = !cluster_id.is_empty();
+        self.control.admit(&pb::Membership { cluster_name, cluster_id, ..Default::default() })?;
+        if has_cluster {
+            let asker = NodeId(request.from_node);
+            self.links.addresses().offer(asker, AddressSource::Announced, &request.raft_address);
+        }
         let prepare = FeatureLevel(request.prepare_level);
         if LevelRange::SUPPORTED.contains(prepare) {
             self.format.raise(prepare).await.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -119,14 +125,15 @@ impl PeerService for Peer {
             incarnation: self.incarnation.0.to_vec().into(),
             cluster_name,
             cluster_id,
-            clock_ms: self.links.clocks().now().0,
             founders: founders.map(|(node, life)| (node.0, life.0.to_vec().into())).collect(),
+            clock_ms: self.links.clocks().now().0,
             led_groups: self.led(&held).await,
             held_groups: held,
             raft_addresses: self.addresses(),
             leads: self.registry.all().iter().filter(|group| group.is_leader()).count() as u64,
             level_min,
             level_max,
+            ..Default::default()
         }))
     }
 

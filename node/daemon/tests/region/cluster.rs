@@ -56,6 +56,8 @@ pub(crate) struct Settings {
     pub(crate) geo: Option<&'static str>,
     /// Watch the file system under this folder.
     pub(crate) watched_folder: Option<PathBuf>,
+    /// The nodes of `cluster.nodes`, where they are not all three.
+    pub(crate) seeds: Option<&'static [u64]>,
 }
 
 struct Seat {
@@ -87,6 +89,8 @@ pub(crate) struct Region {
     number: u64,
     settings: Settings,
     seats: BTreeMap<u64, Seat>,
+    /// The last part of a node's IP address, where it is not the node's number.
+    moved: BTreeMap<u64, u64>,
     pub(crate) clock: Arc<MovableClock>,
 }
 
@@ -132,7 +136,7 @@ impl Region {
             let incarnation = Incarnation::from_u128(u128::from(node));
             (node, Seat { engine: Arc::default(), clock: NodeClock::of(&clock), incarnation, running: None })
         });
-        Self { number, settings, seats: seats.into(), clock }
+        Self { number, settings, seats: seats.into(), moved: BTreeMap::new(), clock }
     }
 
     /// Waits until every running node knows the cluster.
@@ -148,11 +152,21 @@ impl Region {
         }
     }
 
-    fn config(&self, node: u64) -> Config {
+    fn host(&self, node: u64) -> String {
+        host(self.number, self.moved.get(&node).copied().unwrap_or(node))
+    }
+
+    /// From its next start on, the node's IP address ends in `host`, also in the configurations of the others.
+    pub(crate) fn move_node(&mut self, node: u64, host: u64) {
+        self.moved.insert(node, host);
+    }
+
+    /// The configuration with which a node would start now.
+    pub(crate) fn config(&self, node: u64) -> Config {
         let (client, raft) = ports();
         let (election_ms_min, election_ms_max) =
             self.settings.election_ms.unwrap_or((ELECTION_MS_MIN, ELECTION_MS_MAX));
-        let address = |node: u64, port: u32| format!("{}:{port}", host(self.number, node));
+        let address = |node: u64, port: u32| format!("{}:{port}", self.host(node));
         let founder = |id| FounderConfig {
             id,
             client: address(id, client),
@@ -168,7 +182,7 @@ impl Region {
             },
             cluster: ClusterConfig {
                 name: "region".into(),
-                nodes: NODES.map(founder).into(),
+                nodes: self.settings.seeds.unwrap_or(&NODES).iter().copied().map(founder).collect(),
                 initial_feature_level: None,
             },
             listen: ListenConfig {
@@ -211,7 +225,12 @@ impl Region {
 
     /// Starts a node to whose disk something happens.
     pub(crate) async fn start_node_that(&mut self, node: u64, moment: Moment) {
-        let config = self.config(node);
+        self.start_configured(self.config(node), moment).await;
+    }
+
+    /// Starts the node that this configuration names.
+    pub(crate) async fn start_configured(&mut self, config: Config, moment: Moment) {
+        let node = config.node.id;
         let seat = self.seats.get_mut(&node).expect("a node of the region");
         assert!(seat.running.is_none(), "node {node} runs already");
         let power = Power::on(Arc::clone(&seat.engine), moment);
@@ -333,17 +352,17 @@ impl Region {
 
     /// `host:port` of a node's client listener.
     pub(crate) fn address(&self, node: u64) -> String {
-        format!("{}:{}", host(self.number, node), ports().0)
+        format!("{}:{}", self.host(node), ports().0)
     }
 
     /// `host:port` of a node's raft listener.
     pub(crate) fn raft_address(&self, node: u64) -> String {
-        format!("{}:{}", host(self.number, node), ports().1)
+        format!("{}:{}", self.host(node), ports().1)
     }
 
     /// `host:port` of a node's geo listener.
     pub(crate) fn geo_address(&self, node: u64) -> String {
-        format!("{}:{}", host(self.number, node), ports().0 + GEO_PORTS_UP)
+        format!("{}:{}", self.host(node), ports().0 + GEO_PORTS_UP)
     }
 
     /// A client of the whole region.

@@ -16,8 +16,9 @@ use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::TcpDial;
+use super::address_book::AddressBook;
 use super::lane::LaneKind;
-use super::links::{AddressBook, Links};
+use super::links::Links;
 use super::pace::Pace;
 use crate::clock_book::ClockBook;
 use crate::signs::Signs;

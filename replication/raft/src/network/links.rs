@@ -1,68 +1,24 @@
 //! The lanes to every other node, made when first needed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use meridian_model::NodeId;
 use meridian_model::feature::{FeatureLevel, LevelRange};
 use meridian_model::limits::RPC_BYTES_MAX;
-use meridian_model::{ClusterId, NodeId};
 use meridian_proto::internal::Hello;
 use meridian_proto::internal::peer_service_client::PeerServiceClient;
 use parking_lot::{Mutex, RwLock};
 use tonic::Status;
 use tonic::transport::Channel;
 
+use super::address_book::AddressBook;
 use super::lane::{Lane, LaneKind};
 use super::pace::Pace;
 use super::{Dial, PROTOCOL_VERSION};
 use crate::clock_book::{ClockBook, DiskState};
 use crate::signs::Signs;
 use crate::supervisor::Supervisor;
-
-/// Where the nodes' raft listeners are, and which cluster this is.
-#[derive(Default)]
-pub struct AddressBook {
-    addresses: RwLock<BTreeMap<NodeId, String>>,
-    cluster: RwLock<ClusterId>,
-    fenced: RwLock<BTreeSet<NodeId>>,
-}
-
-impl AddressBook {
-    /// Notes a node's address. A changed one is used from the next connection on.
-    pub fn set(&self, node: NodeId, address: &str) {
-        self.addresses.write().insert(node, address.to_string());
-    }
-
-    /// The address of a node's raft listener.
-    pub fn get(&self, node: NodeId) -> Option<String> {
-        self.addresses.read().get(&node).cloned()
-    }
-
-    /// All nodes with an address.
-    pub fn nodes(&self) -> Vec<NodeId> {
-        self.addresses.read().keys().copied().collect()
-    }
-
-    /// Notes which nodes were given up: nothing is said to them, and nothing they say is heard.
-    pub fn fence(&self, nodes: BTreeSet<NodeId>) {
-        *self.fenced.write() = nodes;
-    }
-
-    /// Whether a node was given up.
-    pub fn is_fenced(&self, node: NodeId) -> bool {
-        self.fenced.read().contains(&node)
-    }
-
-    /// Notes the cluster's id, once it is known.
-    pub fn set_cluster(&self, cluster: ClusterId) {
-        *self.cluster.write() = cluster;
-    }
-
-    /// The cluster's id; nil while none is formed.
-    pub fn cluster(&self) -> ClusterId {
-        *self.cluster.read()
-    }
-}
 
 /// All lanes of a node.
 pub struct Links {
@@ -190,6 +146,7 @@ impl Links {
             to_node: node.0,
             cluster_id: self.addresses.cluster().0.to_vec().into(),
             protocol_version: PROTOCOL_VERSION,
+            raft_address: self.addresses.get(self.own).unwrap_or_default(),
             level_min: LevelRange::SUPPORTED.min.0,
             level_max: LevelRange::SUPPORTED.max.0,
         }
@@ -206,33 +163,40 @@ impl Links {
     pub fn channel(&self, node: NodeId) -> Result<Channel, LinkError> {
         let address = self.address(node)?;
         let mut channels = self.channels.lock();
-        if let Some((known, channel)) = channels.get(&node)
-            && *known == address
-        {
-            return Ok(channel.clone());
-        }
-        let channel =
-            self.dial.channel(node, &address).map_err(|error| LinkError::Address(node, error.to_string()))?;
-        channels.insert(node, (address, channel.clone()));
+        let channel = match channels.get(&node) {
+            Some((known, channel)) if *known == address => channel.clone(),
+            _ => {
+                let channel = self.dial(node, &address)?;
+                channels.insert(node, (address, channel.clone()));
+                channel
+            }
+        };
         Ok(channel)
+    }
+
+    /// A new connection to an address at which the node may be. A name is resolved anew.
+    pub fn dial(&self, node: NodeId, address: &str) -> Result<Channel, LinkError> {
+        if self.addresses.is_fenced(node) {
+            return Err(LinkError::Fenced(node));
+        }
+        self.dial.channel(node, address).map_err(|error| LinkError::Address(node, error.to_string()))
+    }
+
+    /// The node has answered on this connection to this address: both are used from now on.
+    pub fn confirm(&self, node: NodeId, address: &str, channel: Channel) {
+        self.addresses.confirm(node, address);
+        self.channels.lock().insert(node, (address.to_string(), channel));
     }
 
     /// A client of the node's peer service with a connection of its own: lanes do not share one.
     pub(super) fn connect(&self, node: NodeId) -> Result<PeerServiceClient<Channel>, LinkError> {
-        let address = self.address(node)?;
-        let channel =
-            self.dial.channel(node, &address).map_err(|error| LinkError::Address(node, error.to_string()))?;
-        Ok(client_over(channel))
+        let client = PeerServiceClient::new(self.dial(node, &self.address(node)?)?);
+        Ok(client.max_decoding_message_size(RPC_BYTES_MAX).max_encoding_message_size(RPC_BYTES_MAX))
     }
 
     /// A client of the node's peer service over the shared channel.
     pub fn client(&self, node: NodeId) -> Result<PeerServiceClient<Channel>, LinkError> {
-        Ok(client_over(self.channel(node)?))
+        let client = PeerServiceClient::new(self.channel(node)?);
+        Ok(client.max_decoding_message_size(RPC_BYTES_MAX).max_encoding_message_size(RPC_BYTES_MAX))
     }
-}
-
-fn client_over(channel: Channel) -> PeerServiceClient<Channel> {
-    PeerServiceClient::new(channel)
-        .max_decoding_message_size(RPC_BYTES_MAX)
-        .max_encoding_message_size(RPC_BYTES_MAX)
 }

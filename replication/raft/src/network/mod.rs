@@ -4,6 +4,7 @@
 //! and votes, so that a large append never delays them. Calls of all groups share a lane and are coalesced
 //! into frames; answers come back by id. Snapshots have a stream of their own.
 
+mod address_book;
 mod client;
 mod dial;
 mod lane;
@@ -16,10 +17,11 @@ mod service;
 mod snapshot_client;
 mod snapshot_service;
 
+pub use address_book::{AddressBook, AddressSource};
 pub use client::GroupNetwork;
 pub(crate) use client::Standing;
 pub use dial::{Credentials, Dial, TcpDial, TlsDial, endpoint};
-pub use links::{AddressBook, Links};
+pub use links::Links;
 pub use pace::Pace;
 pub use service::ExchangeStream;
 pub use service::{RaftService, Speaker};

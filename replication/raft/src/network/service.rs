@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
+use super::address_book::AddressSource;
 use super::links::Links;
 use super::{PROTOCOL_VERSION, snapshot_service};
 use crate::clock_book::DiskState;
@@ -83,7 +84,6 @@ impl RaftService {
     }
 
     fn greet(&self, from_node: u64, to_node: u64, cluster_id: &[u8], version: u32) -> Result<(), Status> {
-        let own_cluster = self.links.addresses().cluster();
         if self.links.addresses().is_fenced(NodeId(from_node)) {
             let why = "this node was given up by an unsafe recovery: give it an empty data folder to let it join again";
             return Err(Status::permission_denied(why));
@@ -91,11 +91,7 @@ impl RaftService {
         if to_node != self.own.0 {
             return Err(Status::failed_precondition(format!("this is {}, not node-{to_node}", self.own)));
         }
-        if !cluster_id.is_empty()
-            && !own_cluster.is_nil()
-            && *cluster_id != own_cluster.0
-            && cluster_id != [0; 16]
-        {
+        if self.links.addresses().is_other_cluster(cluster_id) {
             return Err(Status::failed_precondition("this node belongs to another cluster"));
         }
         match version == PROTOCOL_VERSION {
@@ -119,11 +115,12 @@ impl RaftService {
         self.greet(hello.from_node, hello.to_node, &hello.cluster_id, hello.protocol_version)?;
         self.links.admit_levels(LevelRange::from_wire(hello.level_min, hello.level_max))?;
         let from = NodeId(hello.from_node);
+        self.links.addresses().offer(from, AddressSource::Announced, &hello.raft_address);
         self.links.heard(from, clock_ms, disk);
         let (answers, outgoing) = mpsc::channel(ANSWERS);
         let exchange =
             Exchange { service: self.clone(), from, answers, beats: Vec::new(), groups: BTreeMap::new() };
-        tokio::spawn(exchange.run(requests));
+        tokio::spawn(exchange.run(requests, hello.cluster_id));
         let clocks = Arc::clone(self.links.clocks());
         let frames = ReceiverStream::new(outgoing).ready_chunks(256).map(move |answers| {
             let (clock_ms, disk) = (clocks.now().0, clocks.own_disk());
@@ -167,9 +164,13 @@ struct Exchange {
 type Queue = mpsc::Sender<(u64, AppendRequest)>;
 
 impl Exchange {
-    async fn run(mut self, mut requests: Streaming<pb::ExchangeRequest>) {
+    async fn run(mut self, mut requests: Streaming<pb::ExchangeRequest>, cluster_id: bytes::Bytes) {
         let _open = self.service.links.signs().opened(self.from);
         while let Ok(Some(request)) = requests.message().await {
+            // This node may have had no cluster when the stream began, and have founded or joined another one since.
+            if !self.service.links.addresses().admits(self.from, &cluster_id) {
+                return;
+            }
             self.service.links.heard(self.from, request.clock_ms, disk_of(&request));
             // A pulse is answered with one, so that both ends know of each other.
             if request.calls.is_empty() && self.answers.send(pb::Answer::default()).await.is_err() {
