@@ -1,33 +1,51 @@
 //! How a node comes to its control replica: kept from before, founded together, or joined.
 //!
-//! A new cluster is founded only when every founder answers and none has seen a cluster: then the founders'
-//! copies get the numbers of their nodes, and the first node founds the group. In every other case a node
-//! without data joins: the control group mints a copy for this life of its disk.
+//! A replica id must never be used by two disks, because the second would not remember the votes of the first.
+//!
+//! A cluster is founded only when every seed node has answered that it is empty. The first seed then draws the
+//! cluster id and stores a [`Plan`] that names each seed's incarnation. A seed opens a replica under its node number
+//! only if the plan names its own incarnation, and only after storing the plan, so a formation survives restarts.
+//! Replicas carry the plan's cluster id from their first message on and refuse any other. In every other case a node
+//! without data joins: the control group assigns a new replica id to its incarnation.
 
-use std::collections::BTreeMap;
+mod decision;
+mod origin;
+
+use std::collections::BTreeSet;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use meridian_config::Config;
 use meridian_machine::control::{ControlChange, ControlDone, ControlRefusal};
-use meridian_model::feature::{FeatureLevel, LevelRange};
+use meridian_model::feature::FeatureLevel;
 use meridian_model::topology::{NodeAddresses, NodeRecord};
 use meridian_model::{ClusterId, GroupId, Incarnation, LogId, NodeId, ReplicaId};
+use meridian_raft::runtime::next_random;
 use meridian_raft::{Group, GroupIdentity, GroupParts, Registry};
 use meridian_storage::keys::meta;
 use meridian_storage::{Durability, Family, WriteSet};
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use crate::control_plane::{ControlError, ControlPlane};
 use crate::folder;
-use crate::probe::Prober;
+use crate::probe::{ProbeError, Prober};
+use decision::{Answers, Decision, EmptyNode};
+pub(crate) use origin::Founding;
+use origin::{Origin, Plan, Stage};
 
 const RETRY_AFTER: Duration = Duration::from_millis(150);
 /// The longest pause between two questions of a node that waits for a quorum of others.
 const WAITING_PAUSE_MAX: Duration = Duration::from_secs(2);
 const REGISTER_MAX: Duration = Duration::from_secs(10);
+/// How long an empty node listens before it plans a cluster. Running members that are missing from `cluster.nodes`
+/// call it several times in this period.
+const LISTEN_BEFORE_PLANNING: Duration = Duration::from_millis(500);
+/// How long the other seeds leave it to the first one to start the control group.
+const INITIALIZE_AFTER: Duration = Duration::from_millis(1_500);
 
 /// What is stored about a replica that runs here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,22 +64,14 @@ impl StoredReplica {
 
     /// Remembers it, before the replica starts.
     pub(crate) async fn save(&self, parts: &GroupParts, group: GroupId) -> Result<(), std::io::Error> {
-        let mut set = WriteSet::default();
+        self.save_with(parts, group, WriteSet::default()).await
+    }
+
+    /// The same, atomically with `set`.
+    async fn save_with(&self, parts: &GroupParts, group: GroupId, mut set: WriteSet) -> io::Result<()> {
         let value = postcard::to_stdvec(self).map_err(std::io::Error::other)?;
         set.put(Family::Meta, meta::encode(group, meta::Fact::Replica), value);
         Ok(parts.writer.write(set, Durability::Synced).await?)
-    }
-}
-
-/// What this node says to peers that probe it.
-#[derive(Default)]
-pub(crate) struct Founding {
-    founders: Mutex<BTreeMap<NodeId, Incarnation>>,
-}
-
-impl Founding {
-    pub(crate) fn founders(&self) -> BTreeMap<NodeId, Incarnation> {
-        self.founders.lock().clone()
     }
 }
 
@@ -81,172 +91,234 @@ pub(crate) struct Formation {
     pub(crate) folder: Option<PathBuf>,
 }
 
-enum Seen {
-    /// Somebody is in a cluster.
-    Cluster,
-    /// Every founder is new, in these lives, and supports this feature level.
-    AllNew(BTreeMap<NodeId, Incarnation>, FeatureLevel),
-    /// Not everybody answered, or somebody founds with another life of this node.
-    Wait(String),
+/// Logs why the node waits, once for each reason in a row.
+#[derive(Default)]
+struct WaitLog(String);
+
+impl WaitLog {
+    fn note(&mut self, why: String) {
+        if why != self.0 {
+            tracing::info!(why, "waiting for the cluster");
+            self.0 = why;
+        }
+    }
 }
 
 impl Formation {
     /// Runs until the control replica is open and this node is registered. Retries for ever: it says why.
-    pub(crate) async fn run(self) -> Result<(), std::io::Error> {
-        if let Some(stored) = StoredReplica::load(&self.parts, GroupId::CONTROL).await? {
-            self.open(stored.replica).await?;
-            return self.register().await;
+    pub(crate) async fn run(self) -> io::Result<()> {
+        let (replica, origin) = match StoredReplica::load(&self.parts, GroupId::CONTROL).await? {
+            Some(stored) => (stored.replica, Origin::load(&self.parts).await?),
+            None => {
+                let (replica, origin) = self.obtain_replica().await?;
+                let mut set = WriteSet::default();
+                origin.store(&mut set)?;
+                let stored = StoredReplica { history: LogId::default(), replica };
+                stored.save_with(&self.parts, GroupId::CONTROL, set).await?;
+                (replica, Some(origin))
+            }
+        };
+        let group = self.open(replica, origin.clone()).await?;
+        if let Some(Origin::Seed(plan)) = origin {
+            self.form(&group, &plan).await?;
         }
-        let mut said = String::new();
         loop {
-            match self.probe_all().await {
-                Seen::Cluster => return self.join().await,
-                Seen::AllNew(founders, level) => return self.found(founders, level).await,
-                Seen::Wait(why) if why != said => {
-                    tracing::info!(why, "waiting for the cluster");
-                    said = why;
+            match self.register().await? {
+                Some(assigned) if assigned == replica => return Ok(()),
+                Some(assigned) => {
+                    return Err(io::Error::other(format!(
+                        "the data directory holds {replica}, and the cluster knows this incarnation as {assigned}: \
+                         its identity file and its engine do not belong together; empty it to let the node join again"
+                    )));
                 }
-                Seen::Wait(_) => {}
+                None => tokio::time::sleep(RETRY_AFTER).await,
             }
-            tokio::time::sleep(RETRY_AFTER).await;
         }
     }
 
-    fn is_founder(&self) -> bool {
-        self.config.cluster.nodes.iter().any(|node| node.id == self.own.0)
-    }
-
-    async fn probe_all(&self) -> Seen {
-        let mut founders = BTreeMap::from([(self.own, self.incarnation)]);
-        let mut missing = Vec::new();
-        let mut level = self.config.cluster.initial_feature_level.unwrap_or(FeatureLevel::LATEST);
-        let others =
-            self.config.cluster.nodes.iter().map(|node| NodeId(node.id)).filter(|node| *node != self.own);
-        let answers = others.map(|node| async move { (node, self.prober.ask(node).await) });
-        for (node, answer) in futures::future::join_all(answers).await {
-            let answer = match answer {
-                Ok(answer) => answer,
-                Err(why) => {
-                    missing.push(format!("{node}: {why}"));
-                    continue;
-                }
-            };
-            if !answer.cluster_id.is_empty() {
-                return Seen::Cluster;
-            }
-            level = level.min(LevelRange::from_wire(answer.level_min, answer.level_max).max);
-            let known_as = answer.founders.get(&self.own.0).and_then(|bytes| incarnation_of(bytes));
-            if known_as.is_some_and(|known| known != self.incarnation) {
-                missing.push(format!("{node} founds a cluster with an earlier disk of this node"));
-            }
-            match incarnation_of(&answer.incarnation) {
-                Some(incarnation) => drop(founders.insert(node, incarnation)),
-                None => missing.push(format!("{node} has no incarnation")),
-            }
-        }
-        if missing.is_empty() && self.may_only_join {
-            let why = "damaged data was set aside here, and no node remembers the cluster: nothing is founded anew; \
-                       see `meridian recover`";
-            return Seen::Wait(why.into());
-        }
-        match missing.is_empty() && self.is_founder() {
-            true => Seen::AllNew(founders, level),
-            false if missing.is_empty() => {
-                Seen::Wait("this node is no founder, and there is no cluster yet".into())
-            }
-            false => Seen::Wait(missing.join("; ")),
-        }
-    }
-
-    /// Opens the control replica and keeps the book of addresses up to date from it.
-    async fn open(&self, replica: ReplicaId) -> Result<Arc<Group>, std::io::Error> {
-        let stored = StoredReplica { history: LogId::default(), replica };
-        stored.save(&self.parts, GroupId::CONTROL).await?;
-        let identity = GroupIdentity { group: GroupId::CONTROL, history: stored.history, replica };
+    /// Opens the control replica. The cluster id is set first, so that no other cluster's traffic ever reaches it.
+    async fn open(&self, replica: ReplicaId, origin: Option<Origin>) -> io::Result<Arc<Group>> {
+        let cluster = match origin.as_ref().map(Origin::cluster).filter(|cluster| !cluster.is_nil()) {
+            Some(cluster) => cluster,
+            None => self.stored_cluster().await?,
+        };
+        self.parts.links.addresses().set_cluster(cluster);
+        let identity = GroupIdentity { group: GroupId::CONTROL, history: LogId::default(), replica };
         let group = Group::open(identity, self.parts.clone()).await?;
         self.registry.insert(Arc::clone(&group));
+        self.founding.enter(Stage::Open(origin));
         Ok(group)
     }
 
-    async fn found(
-        &self,
-        founders: BTreeMap<NodeId, Incarnation>,
-        level: FeatureLevel,
-    ) -> Result<(), std::io::Error> {
-        *self.founding.founders.lock() = founders.clone();
-        let group = self.open(ReplicaId(self.own.0)).await?;
-        if founders.keys().next() == Some(&self.own) {
-            tracing::info!(nodes = founders.len(), "founding the cluster");
-            let voters = founders.keys().map(|node| (ReplicaId(node.0), *node)).collect();
-            group.initialize(voters).await?;
+    /// The id in the stored control tables, or nil. Tables that cannot be read are left to the opening of the replica,
+    /// which completes an interrupted snapshot or reports the damage.
+    async fn stored_cluster(&self) -> io::Result<ClusterId> {
+        let state = self.parts.disk.read(|engine| Ok(meridian_raft::alone::control_state(engine))).await?;
+        Ok(state.ok().flatten().and_then(|machine| machine.cluster_id()).unwrap_or_default())
+    }
+
+    /// Finds out under which replica id a node without a control replica may take part.
+    async fn obtain_replica(&self) -> io::Result<(ReplicaId, Origin)> {
+        self.founding.enter(if self.may_only_join { Stage::Quarantined } else { Stage::Empty });
+        let level = self.config.cluster.initial_feature_level.unwrap_or(FeatureLevel::LATEST);
+        let node = EmptyNode {
+            node: self.own,
+            incarnation: self.incarnation,
+            seeds: self.seeds().collect(),
+            new_cluster: (draw_cluster_id(), level),
+            may_only_join: self.may_only_join,
+        };
+        let book = self.parts.links.addresses();
+        let (started, mut log, mut foreign) = (Instant::now(), WaitLog::default(), BTreeSet::new());
+        loop {
+            let has_listened = started.elapsed() >= LISTEN_BEFORE_PLANNING;
+            match node.decide(&self.probe_peers(&mut foreign).await) {
+                Decision::Join(cluster) => {
+                    book.set_cluster(cluster);
+                    if let Some(replica) = self.join().await? {
+                        return Ok((replica, Origin::Joined(cluster)));
+                    }
+                    book.set_cluster(ClusterId::default());
+                }
+                Decision::Propose(_) if !has_listened => {}
+                Decision::Propose(plan) | Decision::Adopt(plan) => {
+                    return Ok((ReplicaId(self.own.0), Origin::Seed(plan)));
+                }
+                Decision::Wait(why) => log.note(why),
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
         }
-        let cluster = ClusterId::from_u128(
-            u128::from(meridian_raft::runtime::next_random()) << 64
-                | u128::from(meridian_raft::runtime::next_random()),
-        );
-        let records = self.config.cluster.nodes.iter().filter_map(|node| {
-            let incarnation = *founders.get(&NodeId(node.id))?;
-            Some(NodeRecord {
-                node: NodeId(node.id),
-                incarnation,
-                addresses: NodeAddresses { client: node.client.clone(), raft: node.raft.clone() },
-                zone: node.zone.clone(),
-                control_replica: ReplicaId(node.id),
-            })
-        });
-        let (name, nodes) = (self.config.cluster.name.clone(), records.collect());
-        let form = match level {
+    }
+
+    fn seeds(&self) -> impl Iterator<Item = NodeId> {
+        self.config.cluster.nodes.iter().map(|node| NodeId(node.id))
+    }
+
+    /// Probes the seed nodes and every node that has called. Callers that turn out to belong to a cluster of another
+    /// name are added to `foreign` and left out from then on.
+    async fn probe_peers(&self, foreign: &mut BTreeSet<NodeId>) -> Answers {
+        let mut peers = self.parts.links.addresses().nodes();
+        peers.retain(|node| *node != self.own);
+        let mut answers = Answers::new();
+        for (node, answer) in self.probe(peers).await {
+            if matches!(answer, Err(ProbeError::OtherCluster(_))) && self.seeds().all(|seed| seed != node) {
+                foreign.insert(node);
+            }
+            if answer.is_ok() || !foreign.contains(&node) {
+                answers.insert(node, answer.map_err(|error| error.to_string()));
+            }
+        }
+        answers
+    }
+
+    async fn probe(
+        &self,
+        nodes: impl IntoIterator<Item = NodeId>,
+    ) -> Vec<(NodeId, Result<meridian_proto::internal::ProbeResponse, ProbeError>)> {
+        join_all(nodes.into_iter().map(|node| async move { (node, self.prober.ask(node).await) })).await
+    }
+
+    /// Does this seed's part until the cluster is formed: starts the control group, and proposes the cluster where it
+    /// leads. Returns at once if it is formed already.
+    async fn form(&self, group: &Group, plan: &Plan) -> io::Result<()> {
+        let form = self.form_command(plan);
+        let is_first = plan.seeds.keys().next() == Some(&self.own);
+        let (started, mut log) = (Instant::now(), WaitLog::default());
+        while self.control.cluster_id().is_none() {
+            if group.is_leader() {
+                match self.control.propose_here(form.clone()).await {
+                    Ok(reply) if reply.result.is_ok() => continue,
+                    outcome => tracing::debug!(?outcome, "forming the cluster"),
+                }
+            } else if group.leader().is_none() {
+                let its_turn = is_first || started.elapsed() >= INITIALIZE_AFTER;
+                match self.has_quorum(plan).await {
+                    Ok(()) if its_turn && group.is_pristine().await => {
+                        tracing::info!(nodes = plan.seeds.len(), "founding the cluster");
+                        let voters = plan.seeds.keys().map(|node| (ReplicaId(node.0), *node));
+                        group.initialize(voters.collect()).await?;
+                    }
+                    Ok(()) => {}
+                    Err(why) => log.note(why),
+                }
+            }
+            tokio::time::sleep(RETRY_AFTER / 3).await;
+        }
+        Ok(())
+    }
+
+    /// Succeeds if a majority of the seeds holds the plan, so that an election can be won. Otherwise says who does not.
+    async fn has_quorum(&self, plan: &Plan) -> Result<(), String> {
+        let others = plan.seeds.keys().copied().filter(|node| *node != self.own).collect::<Vec<_>>();
+        let mut missing = Vec::new();
+        for (node, answer) in self.probe(others).await {
+            let same_disk =
+                |life: &[u8]| origin::id_of(life).map(Incarnation).as_ref() == plan.seeds.get(&node);
+            match answer {
+                Ok(answer) if !same_disk(&answer.incarnation) => missing.push(format!(
+                    "{node} has lost its disk since the formation began (if a majority has, empty the data \
+                     directories of all seed nodes to begin again)"
+                )),
+                Ok(answer) if answer.founders.is_empty() && answer.cluster_id.is_empty() => {
+                    missing.push(format!("{node} does not take part in the formation yet"));
+                }
+                Ok(_) => {}
+                Err(error) => missing.push(format!("{node}: {error}")),
+            }
+        }
+        if 2 * missing.len() < plan.seeds.len() { Ok(()) } else { Err(missing.join("; ")) }
+    }
+
+    fn form_command(&self, plan: &Plan) -> ControlChange {
+        let record = |(node, incarnation): (&NodeId, &Incarnation)| {
+            // A seed that this node's configuration lacks supplies its addresses and zone when it registers.
+            let seed = self.config.cluster.nodes.iter().find(|seed| seed.id == node.0);
+            let addresses =
+                seed.map(|seed| NodeAddresses { client: seed.client.clone(), raft: seed.raft.clone() });
+            NodeRecord {
+                node: *node,
+                incarnation: *incarnation,
+                addresses: addresses.unwrap_or_default(),
+                zone: seed.map(|seed| seed.zone.clone()).unwrap_or_default(),
+                control_replica: ReplicaId(node.0),
+            }
+        };
+        let cluster = if plan.cluster.is_nil() { draw_cluster_id() } else { plan.cluster };
+        let (name, nodes) = (self.config.cluster.name.clone(), plan.seeds.iter().map(record).collect());
+        match plan.level {
             FeatureLevel::BASE => ControlChange::Form { cluster, name, nodes },
             level => ControlChange::FormAtLevel { cluster, name, nodes, level },
+        }
+    }
+
+    /// Tells the cluster this node's incarnation and addresses, and returns its control replica. `None`: try again.
+    /// A refusal is final.
+    async fn register(&self) -> io::Result<Option<ReplicaId>> {
+        let record = NodeRecord {
+            node: self.own,
+            incarnation: self.incarnation,
+            addresses: self.addresses.clone(),
+            zone: self.config.node.zone.clone(),
+            control_replica: ReplicaId(0),
         };
-        // Whoever was elected forms the cluster; the others see it formed.
-        loop {
-            if self.control.look(|machine| machine.cluster_id().is_some()) == Some(true) {
-                return self.register().await;
+        match self.control.change(ControlChange::RegisterNode { record }, REGISTER_MAX).await {
+            Ok(changed) => {
+                if let ControlDone::NodeRegistered { control_replica, replaced } = changed.done {
+                    tracing::info!(%control_replica, replaced, index = changed.index, "registered");
+                    return Ok(Some(control_replica));
+                }
             }
-            if group.is_leader()
-                && let Err(error) = self.control.propose_here(form.clone()).await
-            {
-                tracing::debug!(%error, "forming the cluster");
+            // The leader has not applied the forming yet.
+            Err(ControlError::Refused { refusal: ControlRefusal::NotFormed, .. }) => {}
+            Err(error @ ControlError::Refused { .. }) => {
+                return Err(io::Error::other(format!("the cluster refuses this node: {error}")));
             }
-            tokio::time::sleep(RETRY_AFTER).await;
+            Err(error @ ControlError::Foreign(_)) => {
+                tracing::error!(%error, "this node is not let in where cluster.nodes says");
+            }
+            Err(error) => tracing::info!(%error, "cannot register yet"),
         }
-    }
-
-    /// Says where this node listens now.
-    async fn register(&self) -> Result<(), std::io::Error> {
-        self.register_until_known().await.map(drop)
-    }
-
-    /// Retries for ever while nobody answers; a refusal is final.
-    async fn register_until_known(&self) -> Result<ReplicaId, std::io::Error> {
-        loop {
-            let record = NodeRecord {
-                node: self.own,
-                incarnation: self.incarnation,
-                addresses: self.addresses.clone(),
-                zone: self.config.node.zone.clone(),
-                control_replica: ReplicaId(0),
-            };
-            match self.control.change(ControlChange::RegisterNode { record }, REGISTER_MAX).await {
-                Ok(changed) => {
-                    if let ControlDone::NodeRegistered { control_replica, replaced } = changed.done {
-                        tracing::info!(%control_replica, replaced, index = changed.index, "registered");
-                        return Ok(control_replica);
-                    }
-                }
-                // The leader has not applied the forming yet.
-                Err(ControlError::Refused { refusal: ControlRefusal::NotFormed, .. }) => {}
-                Err(error @ ControlError::Refused { .. }) => {
-                    return Err(std::io::Error::other(format!("the cluster refuses this node: {error}")));
-                }
-                Err(error @ ControlError::Foreign(_)) => {
-                    tracing::error!(%error, "this node is not let in where cluster.nodes says");
-                }
-                Err(error) => tracing::info!(%error, "cannot register yet"),
-            }
-            tokio::time::sleep(RETRY_AFTER).await;
-        }
+        Ok(None)
     }
 
     /// After damage: waits until every group that this node should have a copy of is served by others. Before that
@@ -255,10 +327,9 @@ impl Formation {
         let Some(folder) = self.folder.as_deref().filter(|folder| !folder::is_rejoining(folder)) else {
             return Ok(());
         };
-        let founders = || self.config.cluster.nodes.iter().map(|node| NodeId(node.id));
         let (mut said, mut pause) = (String::new(), RETRY_AFTER);
         loop {
-            let elsewhere = self.prober.elsewhere(founders()).await;
+            let elsewhere = self.prober.elsewhere(self.parts.links.addresses().nodes()).await;
             let lacking: Vec<String> = elsewhere.lacking().map(|group| group.to_string()).collect();
             if elsewhere.held.contains(&GroupId::CONTROL) && lacking.is_empty() {
                 return folder::note_rejoining(folder);
@@ -281,18 +352,16 @@ impl Formation {
         }
     }
 
-    /// Asks the cluster for a control replica of this life, and opens it empty: the leader fills it.
-    async fn join(&self) -> Result<(), std::io::Error> {
+    /// Asks the cluster for a control replica of this incarnation, which the leader then fills. `None`: try again.
+    async fn join(&self) -> io::Result<Option<ReplicaId>> {
         if self.may_only_join {
             self.await_quorums().await?;
         }
         tracing::info!("joining the cluster with an empty disk");
-        let replica = self.register_until_known().await?;
-        self.open(replica).await?;
-        Ok(())
+        self.register().await
     }
 }
 
-fn incarnation_of(bytes: &[u8]) -> Option<Incarnation> {
-    Some(Incarnation(bytes.try_into().ok()?))
+fn draw_cluster_id() -> ClusterId {
+    ClusterId::from_u128(u128::from(next_random()) << 64 | u128::from(next_random()))
 }

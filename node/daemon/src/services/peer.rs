@@ -113,19 +113,17 @@ impl PeerService for Peer {
             let asker = NodeId(request.from_node);
             self.links.addresses().offer(asker, AddressSource::Announced, &request.raft_address);
         }
+        let formation = self.founding.report(self.control.cluster_id())?;
         let prepare = FeatureLevel(request.prepare_level);
         if LevelRange::SUPPORTED.contains(prepare) {
             self.format.raise(prepare).await.map_err(|error| Status::unavailable(error.to_string()))?;
         }
-        let pb::Membership { cluster_name, cluster_id, level_min, level_max } = self.control.membership();
-        let founders = self.founding.founders().into_iter();
+        let pb::Membership { cluster_name, level_min, level_max, .. } = self.control.membership();
         let held = if request.with_groups { self.held_by(NodeId(request.from_node)) } else { Vec::new() };
         Ok(Response::new(pb::ProbeResponse {
             node: self.own.0,
             incarnation: self.incarnation.0.to_vec().into(),
             cluster_name,
-            cluster_id,
-            founders: founders.map(|(node, life)| (node.0, life.0.to_vec().into())).collect(),
             clock_ms: self.links.clocks().now().0,
             led_groups: self.led(&held).await,
             held_groups: held,
@@ -133,7 +131,7 @@ impl PeerService for Peer {
             leads: self.registry.all().iter().filter(|group| group.is_leader()).count() as u64,
             level_min,
             level_max,
-            ..Default::default()
+            ..formation
         }))
     }
 

@@ -12,6 +12,7 @@ mod damaged;
 mod delayed;
 mod expiring;
 mod fencing;
+mod formation;
 mod forwarding;
 mod golden;
 mod homes;

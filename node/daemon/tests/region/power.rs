@@ -21,6 +21,8 @@ pub(crate) enum Moment {
     AfterInstalling(GroupId, u32),
     /// Writes are held from the one on that says "a snapshot is being installed".
     HoldInstalling(GroupId),
+    /// Writes are held from the first one on.
+    HoldFromStart,
 }
 
 struct State {
@@ -62,7 +64,7 @@ impl Power {
     pub(crate) fn on(engine: Arc<MemoryEngine>, moment: Moment) -> Arc<Self> {
         let state = State {
             unplugged: false,
-            held: false,
+            held: moment == Moment::HoldFromStart,
             waiting: 0,
             log_reads_held: false,
             log_reads_waiting: 0,

@@ -27,6 +27,8 @@ pub enum Fact {
     Condemned = 8,
     /// Of the control group: the nodes that this one neither hears nor speaks to, because they were given up.
     Fence = 9,
+    /// Of the control group: the cluster that this node joined, or the plan by which it founded one.
+    Origin = 16,
 }
 
 /// The key of one fact.
