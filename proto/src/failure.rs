@@ -140,6 +140,7 @@ fn code_of(reason: ErrorReason) -> Code {
         | ErrorReason::ConsumerPresent
         | ErrorReason::ActiveElsewhere
         | ErrorReason::RegionLost
+        | ErrorReason::WrongCluster
         | ErrorReason::Protocol => Code::FailedPrecondition,
         ErrorReason::OutOfRange => Code::OutOfRange,
         ErrorReason::Internal | ErrorReason::Unspecified => Code::Internal,
@@ -152,7 +153,7 @@ mod tests {
 
     #[test]
     fn every_reason_survives_the_trip_through_a_status() {
-        for number in 1..=37 {
+        for number in 1..=38 {
             let reason = ErrorReason::try_from(number).expect("a published reason");
             let sent = Failure::new(reason, "why").with("node", 3);
             let got = Failure::from_status(&sent.clone().into_status());

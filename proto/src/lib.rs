@@ -3,6 +3,7 @@
 //! `cargo xtask codegen` writes `src/generated`; CI checks that it is up to date.
 #![forbid(unsafe_code)]
 
+pub mod cluster_id;
 pub mod codec;
 pub mod failure;
 pub mod requests;

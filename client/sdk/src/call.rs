@@ -6,7 +6,6 @@ use futures::future::BoxFuture;
 use meridian_proto::failure::DOMAIN;
 use meridian_proto::v1::{ErrorReason, Failure};
 use tokio::time::Instant;
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 use tonic_types::StatusExt;
 
@@ -14,6 +13,7 @@ use crate::Error;
 use crate::backoff::Backoff;
 use crate::channels::innermost;
 use crate::client::Shared;
+use crate::node_channel::NodeChannel;
 
 /// What may be done after an attempt whose outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Shared {
     /// Makes the call at any node, with attempts until the operation timeout.
     pub(crate) async fn call<T, F>(&self, what: &str, attempt: F) -> Result<T, Error>
     where
-        F: Fn(Channel) -> BoxFuture<'static, Result<Response<T>, Status>>,
+        F: Fn(NodeChannel) -> BoxFuture<'static, Result<Response<T>, Status>>,
     {
         self.call_as(self.usual(what, None), attempt).await
     }
@@ -49,7 +49,7 @@ impl Shared {
     /// Makes a change that may wait for a whole group of nodes, so that one attempt gets more time.
     pub(crate) async fn change<T, F>(&self, what: &str, attempt: F) -> Result<T, Error>
     where
-        F: Fn(Channel) -> BoxFuture<'static, Result<Response<T>, Status>>,
+        F: Fn(NodeChannel) -> BoxFuture<'static, Result<Response<T>, Status>>,
     {
         let usual = self.usual(what, None);
         let patience = usual.patience.max(usual.timeout / 2);
@@ -65,7 +65,7 @@ impl Shared {
     /// Makes the call. Dropping the future abandons it; what was sent may still take effect.
     pub(crate) async fn call_as<T, F>(&self, call: Call<'_>, attempt: F) -> Result<T, Error>
     where
-        F: Fn(Channel) -> BoxFuture<'static, Result<Response<T>, Status>>,
+        F: Fn(NodeChannel) -> BoxFuture<'static, Result<Response<T>, Status>>,
     {
         let deadline = Instant::now() + call.timeout;
         let mut backoff = Backoff::default();
@@ -102,7 +102,7 @@ impl Shared {
 
     async fn attempt<T, F>(&self, address: &str, until: Instant, attempt: &F) -> Result<T, Error>
     where
-        F: Fn(Channel) -> BoxFuture<'static, Result<Response<T>, Status>>,
+        F: Fn(NodeChannel) -> BoxFuture<'static, Result<Response<T>, Status>>,
     {
         let channel = self.channels.get(address).await?;
         match tokio::time::timeout_at(until, attempt(channel)).await {

@@ -4,12 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_model::ClusterId;
+use meridian_proto::cluster_id;
+use meridian_proto::v1::metadata_service_client::MetadataServiceClient;
+use meridian_proto::v1::{ErrorReason, Failure, LookupTopicRequest};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 
 use crate::Error;
+use crate::cluster_identity::{ClusterIdentity, Fingerprint};
 use crate::connector::Connector;
+use crate::node_channel::NodeChannel;
 
 /// Nodes whose channel or address is kept. Twice a region's bound, so that a replaced fleet fits.
 const ADDRESSES_MAX: usize = 128;
@@ -17,11 +24,13 @@ const ADDRESSES_MAX: usize = 128;
 const SUSPECT_FOR: Duration = Duration::from_secs(2);
 
 /// The channels of one client, or of one reader: readers keep their own connections, so that a reader that
-/// falls behind can never hold back the acks of a producer.
+/// falls behind can never hold back the acks of a producer. Clones share their connections.
+#[derive(Clone)]
 pub(crate) struct Channels {
     connector: Arc<dyn Connector>,
     attempt_timeout: Duration,
-    state: Mutex<State>,
+    cluster: Arc<ClusterIdentity>,
+    state: Arc<Mutex<State>>,
 }
 
 #[derive(Default)]
@@ -38,9 +47,15 @@ impl Channels {
         bootstrap: Vec<String>,
         connector: Arc<dyn Connector>,
         attempt_timeout: Duration,
+        cluster: Option<ClusterId>,
     ) -> Self {
         let state = State { bootstrap, ..State::default() };
-        Self { connector, attempt_timeout, state: Mutex::new(state) }
+        let cluster = Arc::new(ClusterIdentity::of(cluster));
+        Self { connector, attempt_timeout, cluster, state: Arc::new(Mutex::new(state)) }
+    }
+
+    pub(crate) fn cluster(&self) -> &ClusterIdentity {
+        &self.cluster
     }
 
     /// The same nodes, but connections of its own.
@@ -48,32 +63,81 @@ impl Channels {
         let state = self.state.lock();
         let (bootstrap, learned) = (state.bootstrap.clone(), state.learned.clone());
         let fresh = State { bootstrap, learned, turn: state.turn, ..State::default() };
-        Self {
-            connector: self.connector.clone(),
-            attempt_timeout: self.attempt_timeout,
-            state: Mutex::new(fresh),
-        }
+        Self { state: Arc::new(Mutex::new(fresh)), ..self.clone() }
     }
 
     /// A channel to `address`. Cancellation safe.
-    pub(crate) async fn get(&self, address: &str) -> Result<Channel, Error> {
+    pub(crate) async fn get(&self, address: &str) -> Result<NodeChannel, Error> {
         if let Some(channel) = self.state.lock().open.get(address) {
-            return Ok(channel.clone());
+            return Ok(NodeChannel::new(channel.clone(), address, self));
         }
-        let connecting = self.connector.connect(address.to_string());
-        let why = match tokio::time::timeout(self.attempt_timeout, connecting).await {
+        let error = match tokio::time::timeout(self.attempt_timeout, self.connect(address)).await {
             Ok(Ok(channel)) => {
                 let mut state = self.state.lock();
                 state.make_room();
                 state.suspects.remove(address);
                 state.open.insert(address.to_string(), channel.clone());
-                return Ok(channel);
+                return Ok(NodeChannel::new(channel, address, self));
             }
-            Ok(Err(error)) => innermost(&*error),
-            Err(_) => "no answer in time".to_string(),
+            Ok(Err(error)) => error,
+            Err(_) => unreachable(address, "no answer in time"),
         };
         self.suspect(address);
-        Err(Error::Connect { addresses: vec![address.to_string()], why })
+        Err(error)
+    }
+
+    /// Connects. An address that the application did not give is verified before anything else is sent to it.
+    async fn connect(&self, address: &str) -> Result<Channel, Error> {
+        let connected = self.connector.connect(address.to_string()).await;
+        let channel = connected.map_err(|error| unreachable(address, innermost(&*error)))?;
+        let advertised = !self.state.lock().bootstrap.iter().any(|given| given == address);
+        if let Some(fingerprint) = self.cluster.fingerprint().filter(|_| advertised) {
+            self.verify(address, channel.clone(), fingerprint).await?;
+        }
+        Ok(channel)
+    }
+
+    /// Makes sure that an advertised address leads to this client's cluster. A node that is too old to know about
+    /// cluster ids in requests would serve any client, so a lookup is the first request.
+    async fn verify(&self, address: &str, channel: Channel, fingerprint: Fingerprint) -> Result<(), Error> {
+        let request = LookupTopicRequest { topic: fingerprint.topic.clone() };
+        let answer = MetadataServiceClient::new(channel).lookup_topic(request).await;
+        let metadata: &MetadataMap = match &answer {
+            Ok(response) => response.metadata(),
+            Err(status) => status.metadata(),
+        };
+        let answered = cluster_id::get(&metadata.clone().into_headers()).ok().flatten();
+        if let Some(answered) = answered.filter(|_| self.cluster.id().is_some()) {
+            return self.check_cluster(address, answered).map_err(|failure| match failure.reason() {
+                ErrorReason::WrongCluster => failure.into(),
+                _ => unreachable(address, failure.message),
+            });
+        }
+        let log = match answer {
+            Ok(response) => response.into_inner().partitions.into_iter().next().map(|first| first.log_id),
+            Err(status) if status.code() == tonic::Code::NotFound => None,
+            Err(status) => return Err(unreachable(address, status.message())),
+        };
+        if log.is_some_and(|log| *log == fingerprint.log.0) {
+            return Ok(());
+        }
+        let why = format!("it may belong to another cluster: it does not have this {}", fingerprint.topic);
+        Err(unreachable(address, why))
+    }
+
+    /// Fails if `address` answered for another cluster than this client's. While other addresses are left to try, the
+    /// failure is `NOT_LEADER` without a redirect: nothing was done, and every caller then asks another node.
+    pub(crate) fn check_cluster(&self, address: &str, answered: ClusterId) -> Result<(), Failure> {
+        let Err(own) = self.cluster.observe(address, answered) else { return Ok(()) };
+        self.suspect(address);
+        let mismatch = cluster_id::mismatch(address, own, answered);
+        let state = self.state.lock();
+        let foreign = |address: &String| self.cluster.is_foreign(address);
+        let useless = |address: &String| foreign(address) || state.suspects.contains_key(address);
+        match state.bootstrap.iter().all(foreign) && state.learned.iter().all(useless) {
+            true => Err(mismatch),
+            false => Err(Failure::new(ErrorReason::NotLeader, mismatch.message)),
+        }
     }
 
     /// The connection failed or hangs: make a new one next time, and ask others first for a while.
@@ -85,9 +149,14 @@ impl Channels {
         }
     }
 
-    /// Whether `address` failed lately.
+    /// Whether `address` failed lately, or led to another cluster.
     pub(crate) fn is_suspect(&self, address: &str) -> bool {
-        self.state.lock().suspects.get(address).is_some_and(|since| since.elapsed() < SUSPECT_FOR)
+        self.avoids(&self.state.lock(), address)
+    }
+
+    fn avoids(&self, state: &State, address: &str) -> bool {
+        let failed = state.suspects.get(address).is_some_and(|since| since.elapsed() < SUSPECT_FOR);
+        failed || self.cluster.is_foreign(address)
     }
 
     /// The client addresses of the region's nodes, as a node told them.
@@ -109,7 +178,7 @@ impl Channels {
         };
         for step in 0..=last {
             let address = &all[(state.turn + step) % all.len()];
-            if state.suspects.get(address).is_none_or(|since| since.elapsed() >= SUSPECT_FOR) {
+            if !self.avoids(&state, address) {
                 state.turn = (state.turn + step) % all.len();
                 return address.clone();
             }
@@ -121,8 +190,7 @@ impl Channels {
     /// Somebody else to ask, who did not fail lately if there is one.
     pub(crate) fn other_than(&self, address: &str) -> Option<String> {
         let state = self.state.lock();
-        let failed =
-            |other: &&String| state.suspects.get(*other).is_some_and(|since| since.elapsed() < SUSPECT_FOR);
+        let failed = |other: &&String| self.avoids(&state, other);
         let all = state.all();
         all.iter().filter(|other| *other != address).min_by_key(failed).cloned()
     }
@@ -160,6 +228,10 @@ impl State {
             self.open.pop_first();
         }
     }
+}
+
+fn unreachable(address: &str, why: impl Into<String>) -> Error {
+    Error::Connect { addresses: vec![address.to_string()], why: why.into() }
 }
 
 /// The cause at the bottom: "connection refused" rather than "transport error".

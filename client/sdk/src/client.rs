@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use meridian_model::ClusterId;
+
 use crate::admin::Admin;
 use crate::channels::Channels;
 use crate::consumer::ConsumerBuilder;
@@ -12,6 +14,9 @@ use crate::reader::ReaderBuilder;
 use crate::{ClientConfig, Error, address};
 
 /// A connection to a cluster. Cheap to clone.
+///
+/// A client belongs to the first cluster that answers it. It avoids addresses that lead to another cluster, and fails
+/// with [`Reason::WrongCluster`](crate::Reason::WrongCluster) when no others are left, as after a reinstallation.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
@@ -28,11 +33,21 @@ pub(crate) struct Shared {
 impl Client {
     /// A client that connects when it is first used. Fails only on a malformed address.
     pub fn new(config: ClientConfig) -> Result<Self, Error> {
+        Self::of_cluster(config, None)
+    }
+
+    /// A client of one node that shares nothing with `shared` but its settings and its cluster.
+    pub(crate) fn of_node(shared: &Shared, server: &str) -> Result<Self, Error> {
+        let config = ClientConfig { servers: vec![server.to_string()], ..shared.config.clone() };
+        Self::of_cluster(config, shared.channels.cluster().id())
+    }
+
+    fn of_cluster(config: ClientConfig, cluster: Option<ClusterId>) -> Result<Self, Error> {
         let bootstrap = config.servers.iter().map(|s| address::parse(s)).collect::<Result<Vec<_>, _>>()?;
         if bootstrap.is_empty() {
             return Err(Error::invalid("server", "name at least one node as host:port"));
         }
-        let channels = Channels::new(bootstrap, config.connector.clone(), config.attempt_timeout);
+        let channels = Channels::new(bootstrap, config.connector.clone(), config.attempt_timeout, cluster);
         let random = Random::new(config.seed);
         let shared = Shared { config, channels, metadata: Metadata::default(), random };
         Ok(Self { shared: Arc::new(shared) })
@@ -77,6 +92,11 @@ impl Client {
     /// Asks a node where the partitions of a topic live, and remembers the answer.
     pub async fn lookup(&self, topic: &str) -> Result<Arc<TopicRoute>, Error> {
         self.shared.lookup(topic).await
+    }
+
+    /// The id of this client's cluster. `None` until a node has reported it, which nodes of release 0.1 never do.
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.shared.channels.cluster().id()
     }
 
     /// The bound for one call over all its attempts.

@@ -30,12 +30,14 @@ mod backoff;
 mod call;
 mod channels;
 mod client;
+mod cluster_identity;
 mod config;
 mod connector;
 pub mod consumer;
 mod error;
 mod log;
 mod metadata;
+mod node_channel;
 mod once;
 mod peek;
 pub mod producer;
@@ -61,8 +63,8 @@ pub use regions::{CausalToken, Reach, Reached};
 pub use tls::{ClientCertificate, ClientTls};
 
 pub use meridian_model::{
-    Batch, Clock, Codec, GroupId, LogId, Message, MessageId, NodeId, Offset, ProducerId, Region, RegionSet,
-    SubscriptionId, TopicName, UnixMs, When,
+    Batch, Clock, ClusterId, Codec, GroupId, LogId, Message, MessageId, NodeId, Offset, ProducerId, Region,
+    RegionSet, SubscriptionId, TopicName, UnixMs, When,
     link::ShipFrom,
     subscription::{Backoff, SubscriptionKind, SubscriptionRules},
     topology::{BacklogPolicy, DeliveryPolicy, Retention},

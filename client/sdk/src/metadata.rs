@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::Error;
 use crate::client::Shared;
+use crate::cluster_identity::Fingerprint;
 
 /// Topics whose route is kept.
 const TOPICS_CACHED_MAX: usize = 1_024;
@@ -176,9 +177,10 @@ impl Shared {
             }
         };
         let route = Arc::new(TopicRoute::from_wire(response)?);
-        if route.partitions.is_empty() {
+        let Some(first) = route.partitions.first() else {
             return Err(Error::nonsense("a lookup returned a topic without partitions"));
-        }
+        };
+        self.channels.cluster().set_fingerprint(Fingerprint { topic: route.topic.clone(), log: first.log });
         self.channels.learn(route.nodes.values().cloned());
         self.metadata.remember(topic, route.clone());
         Ok(route)

@@ -3,6 +3,7 @@
 mod advertised;
 mod arrival;
 pub mod authentication;
+mod cluster_check;
 pub mod comparison;
 pub mod control_plane;
 pub mod destinations;

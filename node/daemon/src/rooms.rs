@@ -29,6 +29,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::authentication::Authenticate;
+use crate::cluster_check::ClusterCheck;
 use crate::comparison::Comparison;
 use crate::control_plane::ControlPlane;
 use crate::destinations::{Destinations, Waits};
@@ -308,14 +309,18 @@ impl Rooms {
         let peer = self.peer(producers, standings, room);
         let (reporter, health) = tonic_health::server::health_reporter();
         let limits = &self.config.limits;
-        let guarded =
-            |intake| server::for_clients(limits, &self.authentication, &intake).add_service(health.clone());
+        let guarded = |intake| {
+            server::for_clients(limits, &self.authentication, &intake)
+                .layer(ClusterCheck::for_clients(&self.links))
+                .add_service(health.clone())
+        };
         let clients = guarded(Intake::new(limits));
         let clients =
             clients.add_service(publish.clone()).add_service(read.clone()).add_service(regions.clone());
         let clients =
             clients.add_service(metadata).add_service(subscribe.clone()).add_optional_service(reflection());
         let nodes = server::for_nodes(limits)
+            .layer(ClusterCheck::for_nodes(&self.links))
             .add_service(peer)
             .add_service(brings)
             .add_service(audits)

@@ -88,6 +88,10 @@ pub enum ErrorReason {
     RegionLost = 36,
     /// The node does not know the caller: its `authorization` is missing, or not valid.
     Unauthenticated = 37,
+    /// The request's `meridian-cluster-id` metadata names another cluster than this node's; nothing was done. Every
+    /// response carries that key, and a client that sends it back can never act on the wrong cluster. The failure's
+    /// metadata carries `expected` and `current`.
+    WrongCluster = 38,
 }
 impl ErrorReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -134,6 +138,7 @@ impl ErrorReason {
             Self::ActiveElsewhere => "ERROR_REASON_ACTIVE_ELSEWHERE",
             Self::RegionLost => "ERROR_REASON_REGION_LOST",
             Self::Unauthenticated => "ERROR_REASON_UNAUTHENTICATED",
+            Self::WrongCluster => "ERROR_REASON_WRONG_CLUSTER",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -177,6 +182,7 @@ impl ErrorReason {
             "ERROR_REASON_ACTIVE_ELSEWHERE" => Some(Self::ActiveElsewhere),
             "ERROR_REASON_REGION_LOST" => Some(Self::RegionLost),
             "ERROR_REASON_UNAUTHENTICATED" => Some(Self::Unauthenticated),
+            "ERROR_REASON_WRONG_CLUSTER" => Some(Self::WrongCluster),
             _ => None,
         }
     }

@@ -5,8 +5,7 @@ use meridian_proto::admin as wire;
 
 use super::types::cluster_from_wire;
 use super::{Admin, ClusterInfo, service};
-use crate::Error;
-use crate::{Client, address};
+use crate::{Client, Error};
 
 impl Admin {
     /// Nodes and, where asked for, every group on the answering node. Any node answers, also without a quorum.
@@ -17,10 +16,9 @@ impl Admin {
         cluster_from_wire(call.await?)
     }
 
-    /// The same as one certain node sees it: `server` is `host:port`, asked alone.
+    /// The same as one certain node sees it: `server` is `host:port`, asked alone. A node of another cluster than
+    /// this client's refuses.
     pub async fn get_cluster_at(&self, server: &str, groups: bool) -> Result<ClusterInfo, Error> {
-        let mut config = self.shared.config.clone();
-        config.servers = vec![address::parse(server)?];
-        Client::new(config)?.admin().get_cluster(groups).await
+        Client::of_node(&self.shared, server)?.admin().get_cluster(groups).await
     }
 }

@@ -5,7 +5,6 @@ use futures::future::BoxFuture;
 use meridian_model::{Region, RegionSet, limits};
 use meridian_proto::admin as wire;
 use meridian_proto::admin::geo_admin_service_client::GeoAdminServiceClient;
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::Admin;
@@ -14,8 +13,9 @@ use super::geo_types::{
     accepted_to_wire, allowed_to_wire, begin_to_wire, names,
 };
 use crate::Error;
+use crate::node_channel::NodeChannel;
 
-type Client = GeoAdminServiceClient<Channel>;
+type Client = GeoAdminServiceClient<NodeChannel>;
 
 impl Admin {
     /// Adds a link to another region. `None`: it was removed again meanwhile.
@@ -147,6 +147,6 @@ impl Admin {
     }
 }
 
-pub(super) fn service(channel: Channel) -> Client {
+pub(super) fn service(channel: NodeChannel) -> Client {
     GeoAdminServiceClient::new(channel).max_decoding_message_size(limits::RPC_BYTES_MAX)
 }

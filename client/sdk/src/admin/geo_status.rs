@@ -9,7 +9,7 @@ use meridian_proto::admin as wire;
 
 use super::Admin;
 use super::geo::service;
-use crate::{Client, Error, address};
+use crate::{Client, Error};
 
 /// What a region ships, and what comes to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -141,10 +141,7 @@ impl Admin {
     }
 
     async fn geo_status_at(&self, server: &str) -> Result<wire::GetGeoStatusResponse, Error> {
-        let mut config = self.shared.config.clone();
-        config.servers = vec![address::parse(server)?];
-        let client = Client::new(config)?;
-        let admin = client.admin();
+        let admin = Client::of_node(&self.shared, server)?.admin();
         let call = admin.shared.call("get geo status", |channel| {
             async move { service(channel).get_geo_status(wire::GetGeoStatusRequest {}).await }.boxed()
         });

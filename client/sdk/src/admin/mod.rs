@@ -20,7 +20,6 @@ use std::sync::Arc;
 
 use meridian_model::limits;
 use meridian_proto::admin::admin_service_client::AdminServiceClient;
-use tonic::transport::Channel;
 
 pub use audit::{ComparedLog, ScrubbedPart};
 pub use failover::{FailedOver, LostTail};
@@ -42,6 +41,7 @@ pub use types::{
 pub use upgrade::{Finalized, NodeLevels, PendingFeature, UpgradeStatus};
 
 use crate::client::Shared;
+use crate::node_channel::NodeChannel;
 
 /// How many rows one page of a listing asks for.
 const PAGE_ROWS: u32 = 500;
@@ -63,6 +63,6 @@ impl Admin {
     }
 }
 
-fn service(channel: Channel) -> AdminServiceClient<Channel> {
+fn service(channel: NodeChannel) -> AdminServiceClient<NodeChannel> {
     AdminServiceClient::new(channel).max_decoding_message_size(limits::RPC_BYTES_MAX)
 }

@@ -5,7 +5,6 @@ use futures::future::BoxFuture;
 use meridian_model::limits;
 use meridian_proto::admin as wire;
 use meridian_proto::admin::subscription_service_client::SubscriptionServiceClient;
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::subscription_types::{
@@ -15,9 +14,10 @@ use super::subscription_types::{
 };
 use super::{Admin, PAGE_ROWS};
 use crate::call::{Call, Repeat};
+use crate::node_channel::NodeChannel;
 use crate::{Error, Start};
 
-type Client = SubscriptionServiceClient<Channel>;
+type Client = SubscriptionServiceClient<NodeChannel>;
 
 impl Admin {
     /// Creates a subscription and waits, bounded, until its topic's partitions know it.
@@ -216,6 +216,6 @@ impl Admin {
     }
 }
 
-fn service(channel: Channel) -> Client {
+fn service(channel: NodeChannel) -> Client {
     SubscriptionServiceClient::new(channel).max_decoding_message_size(limits::RPC_BYTES_MAX)
 }

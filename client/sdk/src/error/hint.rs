@@ -56,6 +56,9 @@ fn of_reason(reason: ErrorReason) -> &'static str {
             "consume in that region, or take over with `meridian subscription takeover TOPIC SUBSCRIPTION`"
         }
         Unauthenticated => "send an `authorization` that the node knows",
+        WrongCluster => {
+            "check where the address leads; if the cluster was installed anew, restart the application or create a new client"
+        }
         RegionLost => "it comes once that region is back: `meridian geo failback REGION`",
         RegionOmitsHop => "name the region on the way too; `meridian geo route show` lists the ways",
         OtherHome => "make the change in that region; `meridian geo home list` shows it",
@@ -89,7 +92,7 @@ mod tests {
 
     #[test]
     fn every_reason_has_a_hint_and_a_name() {
-        for number in 1..=37 {
+        for number in 1..=38 {
             let reason = ErrorReason::try_from(number).expect("a published reason");
             let error = Error::from(Failure::new(reason, "why"));
             assert!(error.hint().len() > 10, "{reason:?}");

@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use super::doubt::Doubt;
@@ -27,6 +26,7 @@ use super::window::{Place, Window};
 use crate::Error;
 use crate::call::is_transport;
 use crate::metadata::TopicRoute;
+use crate::node_channel::NodeChannel;
 
 /// Requests between the stream's task and the connection.
 const OUTBOUND_REQUESTS_MAX: usize = 8;
@@ -68,7 +68,7 @@ pub(super) struct Link {
 impl Link {
     /// Opens the stream and waits until the node grants credit.
     pub(super) async fn open(
-        channel: Channel,
+        channel: NodeChannel,
         doubt: Doubt,
         open: PublishOpen,
         patience: Duration,

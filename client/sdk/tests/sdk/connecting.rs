@@ -1,12 +1,15 @@
 //! Reaching the cluster, the seam to the network, the admin calls, and one publish in one call.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::fake_cluster::{FakeCluster, Fault};
 use meridian_sdk::admin::NewTopic;
-use meridian_sdk::{Client, ClientConfig, Error, Message, Reason, Retention, default_endpoint};
+use meridian_sdk::{
+    Client, ClientConfig, Connector, Error, Message, Reason, Retention, TcpConnector, default_endpoint,
+};
 
 #[tokio::test]
 async fn nobody_there_is_an_error_that_names_the_address() {
@@ -119,4 +122,19 @@ async fn publish_once_never_repeats_what_may_be_stored() {
         assert!(!error.retryable());
     }
     assert_eq!(cluster.messages(done.partition).len(), 8);
+}
+
+/// The fake nodes know nothing of cluster ids, like those of release 0.1.
+#[tokio::test]
+async fn advertised_address_of_another_old_cluster_is_not_used() {
+    let (ours, theirs) = (FakeCluster::with_topic(1).await, FakeCluster::start(3).await);
+    theirs.with(|state| state.next_id = 100);
+    theirs.create("t", 1);
+    let mut routes: BTreeMap<_, _> = ours.addresses.iter().cloned().zip(theirs.addresses.clone()).collect();
+    routes.insert("forwarded:1".into(), ours.addresses[0].clone());
+    let connector = move |address: String| TcpConnector.connect(routes[&address].clone());
+    let client = Client::new(ClientConfig::new(["forwarded:1"]).with_connector(connector)).expect("a client");
+    let producer = client.producer("t").build().await.expect("opened");
+    producer.send(Message::new("ours")).await.expect("taken in").await.expect("stored");
+    assert_eq!((ours.messages(0).len(), theirs.messages(0).len()), (1, 0));
 }

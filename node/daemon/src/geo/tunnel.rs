@@ -13,11 +13,10 @@ use meridian_proto::internal as pb;
 use meridian_proto::internal::bring_request::Brought;
 use meridian_proto::internal::bring_response::Answer as Sent;
 use meridian_proto::internal::geo_peer_service_client::GeoPeerServiceClient;
-use meridian_raft::network::Links;
+use meridian_raft::network::{Links, PeerChannel};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 
 use super::wire;
 
@@ -96,7 +95,7 @@ impl Tunnel {
     }
 
     /// Until the stream breaks, which closes every door, or nobody needs one.
-    async fn run(mut self, channel: Channel, mut wanted: mpsc::Receiver<Opening>) {
+    async fn run(mut self, channel: PeerChannel, mut wanted: mpsc::Receiver<Opening>) {
         let client = GeoPeerServiceClient::new(channel);
         let mut client =
             client.max_decoding_message_size(RPC_BYTES_MAX).max_encoding_message_size(RPC_BYTES_MAX);

@@ -14,8 +14,7 @@ use meridian_proto::v1::read_service_client::ReadServiceClient;
 use meridian_proto::v1::regions_service_client::RegionsServiceClient;
 use meridian_proto::v1::{ErrorReason, Failure};
 use meridian_publish::Leader;
-use meridian_raft::network::Links;
-use tonic::transport::Channel;
+use meridian_raft::network::{Links, PeerChannel};
 use tonic::{Request, Status};
 
 pub(super) use relay::{Returned, fail, refusal};
@@ -176,20 +175,20 @@ fn broken(node: NodeId) -> String {
 
 impl Forwarder {
     /// The publish service of a node.
-    pub(super) fn publish(&self, node: NodeId) -> Result<PublishServiceClient<Channel>, Failure> {
+    pub(super) fn publish(&self, node: NodeId) -> Result<PublishServiceClient<PeerChannel>, Failure> {
         let channel = self.links.channel(node).map_err(|_| unreachable(node))?;
         let client = PublishServiceClient::new(channel);
         Ok(client.max_decoding_message_size(RPC_BYTES_MAX).max_encoding_message_size(RPC_BYTES_MAX))
     }
 
     /// The read service of a node.
-    pub(super) fn read(&self, node: NodeId) -> Result<ReadServiceClient<Channel>, Failure> {
+    pub(super) fn read(&self, node: NodeId) -> Result<ReadServiceClient<PeerChannel>, Failure> {
         let channel = self.links.channel(node).map_err(|_| unreachable(node))?;
         Ok(ReadServiceClient::new(channel).max_decoding_message_size(RPC_BYTES_MAX))
     }
 
     /// The service of a node that waits for other regions.
-    pub(super) fn regions(&self, node: NodeId) -> Result<RegionsServiceClient<Channel>, Failure> {
+    pub(super) fn regions(&self, node: NodeId) -> Result<RegionsServiceClient<PeerChannel>, Failure> {
         Ok(RegionsServiceClient::new(self.links.channel(node).map_err(|_| unreachable(node))?))
     }
 }

@@ -16,10 +16,10 @@ use meridian_proto::v1::{
     CausalToken, ErrorReason, Failure, GetCausalTokenRequest, GetCausalTokenResponse,
 };
 use meridian_raft::Registry;
+use meridian_raft::network::PeerChannel;
 use prost::Message;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::answers::{hear_of, of_route};
@@ -52,7 +52,7 @@ impl RegionsOf {
         (topic, partition): (&TopicName, u32),
         was_forwarded: bool,
         here: impl FnOnce(GroupId) -> A,
-        there: impl Fn(RegionsServiceClient<Channel>) -> B,
+        there: impl Fn(RegionsServiceClient<PeerChannel>) -> B,
     ) -> Result<T, Status>
     where
         A: Future<Output = Result<T, Failure>>,
@@ -91,7 +91,7 @@ impl RegionsService for RegionsOf {
         let request = request.into_inner();
         let topic = topic_name(&request.topic)?;
         let here = |group| self.reach(&topic, group, &request);
-        let there = async |mut client: RegionsServiceClient<Channel>| {
+        let there = async |mut client: RegionsServiceClient<PeerChannel>| {
             client.await_regions(forwarded(request.clone())).await
         };
         let answer = self.at_leader((&topic, request.partition), was_forwarded, here, there).await?;
@@ -111,7 +111,7 @@ impl RegionsService for RegionsOf {
         };
         let marks = partitions.map(async |partition| {
             let here = |group| self.marks(partition, group);
-            let there = async |mut client: RegionsServiceClient<Channel>| {
+            let there = async |mut client: RegionsServiceClient<PeerChannel>| {
                 let request = GetCausalTokenRequest { partition: Some(partition), ..request.clone() };
                 client.get_causal_token(forwarded(request)).await
             };
@@ -145,7 +145,7 @@ impl RegionsService for RegionsOf {
             let marks = token.marks.iter().filter(|mark| mark.partition == partition).cloned().collect();
             let part = CausalToken { marks };
             let here = |group| self.see(&topic, group, &part, until(request.wait_ms_max));
-            let there = async |mut client: RegionsServiceClient<Channel>| {
+            let there = async |mut client: RegionsServiceClient<PeerChannel>| {
                 let (partition, token) = (Some(partition), part.encode_to_vec().into());
                 let request = AwaitCausalTokenRequest { partition, token, ..request.clone() };
                 client.await_causal_token(forwarded(request)).await

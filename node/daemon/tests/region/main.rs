@@ -50,3 +50,4 @@ mod trimming;
 mod two_snapshots;
 mod unfolding;
 mod voters;
+mod wrong_cluster;

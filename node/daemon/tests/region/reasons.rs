@@ -247,6 +247,7 @@ async fn every_published_reason_is_produced_once() {
     told.extend(crate::links::refusals(&scene.region).await);
     told.extend(crate::sharing::refusals().await);
     told.push(crate::strangers::refusal().await);
+    told.push(crate::wrong_cluster::refusal(&scene.region).await);
     told.extend(without_quorum(scene).await);
 
     let mut full = Settings { watched_folder: Some(".".into()), ..Settings::default() };

@@ -25,7 +25,7 @@ impl Authenticate for OnlyAlice {
 }
 
 /// What clients and operators may call.
-fn methods() -> Vec<String> {
+pub(crate) fn methods() -> Vec<String> {
     let files = FileDescriptorSet::decode(DESCRIPTORS).expect("descriptors");
     let served = |package: &str| package == "meridian.v1" || package == "meridian.admin.v1";
     let files = files.file.into_iter().filter(|file| served(file.package()));

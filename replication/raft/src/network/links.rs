@@ -6,11 +6,15 @@ use std::sync::Arc;
 use meridian_model::NodeId;
 use meridian_model::feature::{FeatureLevel, LevelRange};
 use meridian_model::limits::RPC_BYTES_MAX;
+use meridian_proto::cluster_id;
 use meridian_proto::internal::Hello;
 use meridian_proto::internal::peer_service_client::PeerServiceClient;
 use parking_lot::{Mutex, RwLock};
-use tonic::Status;
+use tonic::metadata::MetadataMap;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
+use tonic::{Request, Status};
 
 use super::address_book::AddressBook;
 use super::lane::{Lane, LaneKind};
@@ -19,6 +23,25 @@ use super::{Dial, PROTOCOL_VERSION};
 use crate::clock_book::{ClockBook, DiskState};
 use crate::signs::Signs;
 use crate::supervisor::Supervisor;
+
+/// A channel to another node. Every request names this node's cluster, so that a node of another one refuses it.
+pub type PeerChannel = InterceptedService<Channel, NameCluster>;
+
+/// Adds the cluster id to a request, once it is known.
+#[derive(Clone)]
+pub struct NameCluster(Arc<AddressBook>);
+
+impl Interceptor for NameCluster {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        let cluster = self.0.cluster();
+        if !cluster.is_nil() {
+            let mut headers = std::mem::take(request.metadata_mut()).into_headers();
+            cluster_id::set(&mut headers, cluster);
+            *request.metadata_mut() = MetadataMap::from_headers(headers);
+        }
+        Ok(request)
+    }
+}
 
 /// All lanes of a node.
 pub struct Links {
@@ -160,7 +183,7 @@ impl Links {
     }
 
     /// A channel to the node's raft listener, for calls beside the lanes.
-    pub fn channel(&self, node: NodeId) -> Result<Channel, LinkError> {
+    pub fn channel(&self, node: NodeId) -> Result<PeerChannel, LinkError> {
         let address = self.address(node)?;
         let mut channels = self.channels.lock();
         let channel = match channels.get(&node) {
@@ -171,7 +194,7 @@ impl Links {
                 channel
             }
         };
-        Ok(channel)
+        Ok(InterceptedService::new(channel, NameCluster(Arc::clone(&self.addresses))))
     }
 
     /// A new connection to an address at which the node may be. A name is resolved anew.
@@ -195,7 +218,7 @@ impl Links {
     }
 
     /// A client of the node's peer service over the shared channel.
-    pub fn client(&self, node: NodeId) -> Result<PeerServiceClient<Channel>, LinkError> {
+    pub fn client(&self, node: NodeId) -> Result<PeerServiceClient<PeerChannel>, LinkError> {
         let client = PeerServiceClient::new(self.channel(node)?);
         Ok(client.max_decoding_message_size(RPC_BYTES_MAX).max_encoding_message_size(RPC_BYTES_MAX))
     }

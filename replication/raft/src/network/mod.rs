@@ -21,7 +21,7 @@ pub use address_book::{AddressBook, AddressSource};
 pub use client::GroupNetwork;
 pub(crate) use client::Standing;
 pub use dial::{Credentials, Dial, TcpDial, TlsDial, endpoint};
-pub use links::Links;
+pub use links::{Links, NameCluster, PeerChannel};
 pub use pace::Pace;
 pub use service::ExchangeStream;
 pub use service::{RaftService, Speaker};

@@ -13,8 +13,7 @@ use meridian_proto::internal as pb;
 use meridian_proto::internal::audit_peer_service_client::AuditPeerServiceClient;
 use meridian_proto::v1::{ErrorReason, Failure};
 use meridian_publish::{Leader, RouteError};
-use meridian_raft::network::Links;
-use tonic::transport::Channel;
+use meridian_raft::network::{Links, PeerChannel};
 use tonic::{Response, Status};
 
 use super::{ENDS, KeptLog};
@@ -34,7 +33,7 @@ pub(crate) struct Copies {
     pub(in crate::geo) audit: Arc<dyn Audit>,
 }
 
-type Client = AuditPeerServiceClient<Channel>;
+type Client = AuditPeerServiceClient<PeerChannel>;
 
 impl Copies {
     pub(super) fn placement(&self, place: &Place) -> Result<Placement, RouteError> {
