@@ -6,6 +6,7 @@ mod callers;
 mod delayed;
 mod dev;
 mod founders;
+mod golden;
 mod measuring;
 mod operators;
 mod process;

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::process::Output;
-use std::time::{Duration, Instant};
 
 use meridian_model::feature::FeatureLevel;
 use meridian_proto::internal::peer_service_client::PeerServiceClient;
@@ -10,7 +9,7 @@ use meridian_proto::internal::{Membership, ProposeControlRequest};
 use serde_json::Value;
 
 use crate::founders::Founders;
-use crate::process::{PATIENCE, Server, run, run_with, stdout_of};
+use crate::process::{Server, run, run_with, stdout_of, until};
 
 const NODES: [u16; 3] = [1, 2, 3];
 
@@ -30,14 +29,6 @@ fn format_of(directory: &Path) -> u64 {
 
 fn formats(cluster: &Founders) -> [u64; 3] {
     NODES.map(|id| format_of(&cluster.data(id)))
-}
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < PATIENCE, "never happened: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }
 
 fn start(cluster: &Founders) -> Vec<Server> {
