@@ -14,10 +14,10 @@ export RUSTC_WRAPPER ?= $(SCCACHE)
 DEMO ?= $(or $(CARGO_TARGET_DIR),target)/release/meridian-demo
 COMPARE ?= $(or $(CARGO_TARGET_DIR),target)/release/meridian-compare
 
-.PHONY: help setup walls build demo bench bench-geo bench-queues bench-partitions test lint fmt deny clean
+.PHONY: help setup walls nextest build demo bench bench-geo bench-queues bench-partitions check test test-full lint fmt deny clean
 
 help: ## Say what can be made.
-	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 8
+	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 18
 
 setup: ## Install what building and testing need and this machine lacks (apt, with sudo where needed).
 	@xtask/setup.sh
@@ -47,17 +47,27 @@ bench-partitions: setup ## Five hundred partitions: at rest, when leaders die, a
 	cargo build --release -p meridian-daemon -p meridian-compare
 	$(COMPARE) partitions $(BENCH)
 
-test: setup walls ## The whole suite, stage by stage, with what each stage took of its budget.
+# `make check CRATE=raft` names the package, and TESTS=text picks its tests by name.
+check: nextest ## Lint and test the packages with uncommitted changes.
+	cargo xtask check $(CRATE) $(if $(TESTS),--tests '$(TESTS)')
+
+test: setup walls nextest ## The gate: lints, all unit and property tests, some simulation seeds and real-process runs.
 	cargo xtask verify
 
+test-full: setup walls nextest ## Everything at full depth, with rolling upgrades from the last release and fuzzing.
+	cargo xtask verify --full
+
 lint: ## What the suite says about code without running it.
-	cargo xtask verify --only format --only codegen --only tidy --only clippy --only docs
+	cargo xtask verify --only format --only codegen --only protos --only tidy --only shell --only clippy --only docs
 
 fmt: ## Format the code.
 	cargo fmt --all
 
 walls: setup ## Install cargo-deny, which holds the walls between the rooms up, where it is missing (some minutes).
 	@cargo deny --version >/dev/null 2>&1 || cargo install cargo-deny --locked --debug
+
+nextest: setup ## Install cargo-nextest, which runs the tests, where it is missing (some minutes).
+	@cargo nextest --version >/dev/null 2>&1 || cargo install cargo-nextest --version 0.9.132 --locked --debug
 
 deny: walls ## Walls, licences and sources.
 	cargo deny check bans licenses sources

@@ -11,9 +11,9 @@ build=(build-essential mold libclang-dev git ca-certificates curl)
 faults=(iproute2 iptables e2fsprogs xfsprogs faketime mount util-linux)
 # Worth having where the distribution has it.
 wanted=(sccache "$@")
-# To try clients in other languages and to look into the page cache, where a command is missing: the command, and the package
-# that has it.
-commands=(python3:python3 go:golang-go node:nodejs npm:npm fincore:util-linux-extra)
+# For the clients in other languages, the page cache tests and the lints, where a command is missing: the command, and the
+# package that has it.
+commands=(python3:python3 go:golang-go node:nodejs npm:npm fincore:util-linux-extra shellcheck:shellcheck)
 
 say() { printf 'setup: %s\n' "$*"; }
 die() { printf 'setup: %s\n' "$*" >&2; exit 1; }

@@ -1,5 +1,6 @@
-//! Chores of the house: `cargo xtask codegen`, `cargo xtask fuzz`, `cargo xtask tidy`, `cargo xtask verify`.
+//! Development tasks: `cargo xtask check`, `codegen`, `fuzz`, `tidy` and `verify`.
 
+mod check;
 mod codegen;
 mod fuzz;
 mod nested;
@@ -20,6 +21,8 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Chore {
+    /// Lint and test the named packages, or those with uncommitted changes.
+    Check(check::Args),
     /// Generate Rust from the .proto files, or check that what is committed is up to date.
     Codegen {
         /// Change nothing; fail if anything would change.
@@ -30,12 +33,13 @@ enum Chore {
     Tidy,
     /// Give each decoder a fixed number of inputs, or one of them as many as fit into an hour.
     Fuzz(fuzz::Args),
-    /// Run the whole suite, stage by stage, and print what each stage took of its budget.
+    /// Run the suite, stage by stage, and print what each stage took of its budget.
     Verify(verify::Args),
 }
 
 fn main() -> ExitCode {
     let done: Result<()> = match Args::parse().chore {
+        Chore::Check(args) => check::run(&args),
         Chore::Codegen { check } => codegen::run(check),
         Chore::Tidy => tidy::run(),
         Chore::Fuzz(args) => fuzz::run(&args),

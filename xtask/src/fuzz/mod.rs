@@ -1,5 +1,5 @@
 //! `cargo xtask fuzz`: the targets of the room `fuzz/` under libFuzzer. All of them with a fixed number of inputs
-//! each, as CI does, or one of them for as long as one likes.
+//! each, as `make test-full` does, or one of them for as long as one likes.
 
 mod build;
 mod report;
@@ -36,7 +36,7 @@ pub(crate) struct Args {
 struct Fuzzer {
     program: PathBuf,
     folder: PathBuf,
-    /// Names, and how many inputs CI gives each.
+    /// Names, and how many inputs the full suite gives each.
     targets: Vec<(String, u64)>,
 }
 

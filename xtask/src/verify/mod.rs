@@ -1,4 +1,4 @@
-//! The whole suite, stage by stage: what CI runs, and what `make test` runs.
+//! The suite, stage by stage: the gate that `make test` and CI run, or everything with `--full`.
 //!
 //! A stage that fails fails the run; the others still run, so that one look shows everything. A stage that
 //! takes longer than its budget is reported, not failed: machines differ.
@@ -6,21 +6,22 @@
 mod report;
 mod scratch;
 mod stages;
-mod tools;
 
-use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
 use crate::nested;
-use crate::tidy::root;
 use report::{Line, Outcome};
-use scratch::Scratch;
-use stages::{STAGES, Stage};
+pub(crate) use scratch::Scratch;
+pub(crate) use stages::GATE_SEEDS;
+use stages::{Depth, Stage, stages};
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
+    /// Run everything at full depth: all seeds, all real-process runs, rolling upgrades and fuzzing.
+    #[arg(long)]
+    full: bool,
     /// Run only the stage of this name; may be given again.
     #[arg(long, value_name = "STAGE")]
     only: Vec<String>,
@@ -37,12 +38,13 @@ pub(crate) struct Args {
 
 /// Runs the stages asked for.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let unknown = args.only.iter().chain(&args.skip).find(|name| !STAGES.iter().any(|s| s.name == **name));
+    let stages = stages(if args.full { Depth::Full } else { Depth::Gate });
+    let unknown = args.only.iter().chain(&args.skip).find(|name| !stages.iter().any(|s| s.name == **name));
     if let Some(name) = unknown {
-        bail!("there is no stage {name:?}; `cargo xtask verify --list` names them");
+        bail!("there is no stage {name:?}; `cargo xtask verify [--full] --list` names them");
     }
     if args.list {
-        print!("{}", report::listing(STAGES));
+        print!("{}", report::listing(&stages));
         return Ok(());
     }
     let chosen = |stage: &&Stage| {
@@ -51,7 +53,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     };
     let scratch = Scratch::make();
     let mut lines: Vec<Line> = Vec::new();
-    for stage in STAGES.iter().filter(chosen) {
+    for stage in stages.iter().filter(chosen) {
         let line = perform(stage, scratch.as_ref())?;
         let failed = line.outcome == Outcome::Failed;
         lines.push(line);
@@ -67,32 +69,20 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 }
 
 fn perform(stage: &Stage, scratch: Option<&Scratch>) -> Result<Line> {
-    let budget = Duration::from_secs(stage.budget_s);
-    let line = |outcome, took| Line { name: stage.name, outcome, took, budget };
-    if let Some(tool) = stage.needs
-        && !tools::is_there(tool)
-    {
-        println!("\n== {}: skipped, {tool} is not installed; {}", stage.name, stage.without);
-        return Ok(line(Outcome::Skipped, Duration::ZERO));
-    }
     let begun = Instant::now();
     let mut outcome = Outcome::Passed;
-    for words in stage.work.commands(&root())? {
-        println!("\n== {}: {}", stage.name, words.join(" "));
-        if !spawn(&words, stage.env, scratch)?.success() {
+    for command in &stage.commands {
+        println!("\n== {}: {command}", stage.name);
+        let mut shell = nested::command("bash");
+        shell.args(["-euo", "pipefail", "-c", command]).envs(scratch.into_iter().flat_map(Scratch::env));
+        if !shell.status().context("run bash")?.success() {
             outcome = Outcome::Failed;
             break;
         }
     }
-    let line = line(outcome, begun.elapsed());
-    // Somebody may end the run before the table.
+    let (took, budget) = (begun.elapsed(), Duration::from_secs(stage.budget_s));
+    let line = Line { name: stage.name, outcome, took, budget };
+    // The run may be interrupted before the table.
     println!("-- {}", report::row(&line));
     Ok(line)
-}
-
-fn spawn(words: &[String], env: &[(&str, &str)], scratch: Option<&Scratch>) -> Result<ExitStatus> {
-    let (program, args) = words.split_first().context("an empty command")?;
-    let mut command = nested::command(program);
-    command.args(args).envs(env.iter().copied()).envs(scratch.into_iter().flat_map(Scratch::env));
-    command.status().with_context(|| format!("run {program}"))
 }

@@ -10,7 +10,6 @@ use super::stages::Stage;
 pub(super) enum Outcome {
     Passed,
     Failed,
-    Skipped,
 }
 
 /// One stage that ran.
@@ -35,7 +34,6 @@ pub(super) fn row(line: &Line) -> String {
     let outcome = match line.outcome {
         Outcome::Passed => "ok",
         Outcome::Failed => "FAILED",
-        Outcome::Skipped => "skipped",
     };
     let over = if line.took > line.budget { "  over budget" } else { "" };
     let (took, budget) = (line.took.as_secs_f64(), line.budget.as_secs());
@@ -64,16 +62,11 @@ mod tests {
 
     #[test]
     fn what_failed_and_what_was_slow_can_be_seen() {
-        let lines = [
-            line("tidy", Outcome::Passed, 3),
-            line("tests", Outcome::Failed, 12),
-            line("deny", Outcome::Skipped, 0),
-        ];
+        let lines = [line("tidy", Outcome::Passed, 3), line("tests", Outcome::Failed, 12)];
         let table = table(&lines);
         let rows: Vec<&str> = table.lines().collect();
         assert!(rows[1].contains("ok") && !rows[1].contains("over budget"), "{table}");
         assert!(rows[2].contains("FAILED") && rows[2].ends_with("over budget"), "{table}");
-        assert!(rows[3].contains("skipped"), "{table}");
-        assert!(rows[4].contains("15.0") && rows[4].contains("30"), "{table}");
+        assert!(rows[3].contains("15.0") && rows[3].contains("20"), "{table}");
     }
 }

@@ -12,11 +12,11 @@ const MEMORY: &str = "/dev/shm";
 const PREFIX: &str = "meridian-tests-";
 
 /// A folder in memory. Dropping it removes it.
-pub(super) struct Scratch(PathBuf);
+pub(crate) struct Scratch(PathBuf);
 
 impl Scratch {
     /// `None`: there is no room, or no such folder can be made.
-    pub(super) fn make() -> Option<Self> {
+    pub(crate) fn make() -> Option<Self> {
         let room = available_kib(&fs::read_to_string("/proc/meminfo").ok()?)?;
         sweep();
         let folder = Path::new(MEMORY).join(format!("{PREFIX}{}", std::process::id()));
@@ -24,7 +24,7 @@ impl Scratch {
     }
 
     /// What tells commands to use it. What a failed run of the harness keeps stays on the disk.
-    pub(super) fn env(&self) -> [(&'static str, PathBuf); 2] {
+    pub(crate) fn env(&self) -> [(&'static str, PathBuf); 2] {
         const EVIDENCE: &str = "MERIDIAN_JEPSEN_DIR";
         let chosen = std::env::var_os(EVIDENCE).map(PathBuf::from);
         let evidence = chosen.unwrap_or_else(|| std::env::temp_dir().join("meridian-jepsen"));

@@ -1,200 +1,112 @@
-//! The stages, in the order in which they run: cheap ones first. To add a stage, add a row to [`STAGES`].
+//! The stages of the suite in the order in which they run, cheap ones first.
+//!
+//! Every cargo command selects the whole workspace: with fewer packages cargo would choose other features of the
+//! dependencies and compile them again. `.config/nextest.toml` says which tests the gate leaves to the full suite.
 
-use std::fs;
-use std::path::Path;
-
-use anyhow::Result;
+/// How much of the suite runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Depth {
+    /// `make test`.
+    Gate,
+    /// `make test-full`.
+    Full,
+}
 
 /// One stage of the suite.
 pub(super) struct Stage {
-    /// What `--only` and `--skip` call it.
+    /// Its name for `--only` and `--skip`.
     pub(super) name: &'static str,
-    /// What it may take on two cores, in seconds, with compiler caches warm.
+    /// The seconds it may take on two cores with warm compiler caches.
     pub(super) budget_s: u64,
-    /// What it runs.
-    pub(super) work: Work,
-    /// Variables for its commands.
-    pub(super) env: &'static [(&'static str, &'static str)],
-    /// A tool without which it is skipped.
-    pub(super) needs: Option<&'static str>,
-    /// What stands in for it when it is skipped.
-    pub(super) without: &'static str,
+    /// Its commands, for `bash -c`.
+    pub(super) commands: Vec<String>,
 }
 
-/// What a stage runs.
-pub(super) enum Work {
-    /// One command.
-    Run(&'static [&'static str]),
-    /// The tests of every package but the simulator and the harness, then the examples in the documentation.
-    Tests,
-    /// The tests of the simulator, with its negative controls.
-    Simulation,
-    /// The tests of the harness: real processes, ports and disks, so one at a time.
-    ProcessTests,
-    /// The one of them that runs clients in other languages and the examples, which it needs built.
-    Clients,
+const SIMULATION: &str = "kind(test) and package(meridian-sim)";
+const CLIENTS: &str = "binary_id(meridian-harness::clients)";
+const PROCESSES: &str = "binary_id(meridian-harness::processes)";
+/// The real-process runs that need the released binary.
+const UPGRADE: &str = "test(/^upgrade::/)";
+/// Seeds per simulation test in the gate. The full suite leaves the number to each test.
+pub(crate) const GATE_SEEDS: u32 = 6;
+
+fn stage(name: &'static str, budget_s: u64, commands: &[&str]) -> Stage {
+    Stage { name, budget_s, commands: commands.iter().map(|command| command.to_string()).collect() }
 }
 
-const PLAIN: Stage =
-    Stage { name: "", budget_s: 0, work: Work::Run(&[]), env: &[], needs: None, without: "" };
-const HARNESS: &str = "jepsen/harness";
-/// The test of the harness that is a stage of its own.
-const CLIENTS: &str = "clients";
-const SIMULATOR: &str = "jepsen/sim";
-
-/// Every stage.
-pub(super) const STAGES: &[Stage] = &[
-    Stage { name: "format", budget_s: 10, work: Work::Run(&["cargo", "fmt", "--all", "--check"]), ..PLAIN },
-    Stage {
-        name: "codegen",
-        budget_s: 20,
-        work: Work::Run(&["cargo", "xtask", "codegen", "--check"]),
-        ..PLAIN
-    },
-    Stage { name: "tidy", budget_s: 10, work: Work::Run(&["cargo", "xtask", "tidy"]), ..PLAIN },
-    Stage {
-        name: "deny",
-        budget_s: 15,
-        work: Work::Run(&["cargo", "deny", "check", "bans", "licenses", "sources"]),
-        needs: Some("cargo-deny"),
-        without: "tidy checks the walls, nobody checks licences and sources (`make deny` installs it)",
-        ..PLAIN
-    },
-    Stage {
-        name: "clippy",
-        budget_s: 180,
-        work: Work::Run(&["cargo", "clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]),
-        ..PLAIN
-    },
-    Stage {
-        name: "docs",
-        budget_s: 60,
-        work: Work::Run(&["cargo", "doc", "--workspace", "--no-deps", "--lib"]),
-        env: &[("RUSTDOCFLAGS", "-D warnings")],
-        ..PLAIN
-    },
-    Stage {
-        name: "build",
-        budget_s: 240,
-        work: Work::Run(&["cargo", "build", "--workspace", "--all-targets"]),
-        ..PLAIN
-    },
-    // Regions mostly wait, for leases and for disks: on two cores four tests at a time take little more than half as
-    // long as two.
-    Stage { name: "tests", budget_s: 180, work: Work::Tests, env: &[("RUST_TEST_THREADS", "4")], ..PLAIN },
-    Stage { name: "fuzz", budget_s: 120, work: Work::Run(&["cargo", "xtask", "fuzz"]), ..PLAIN },
-    Stage { name: "simulation", budget_s: 300, work: Work::Simulation, ..PLAIN },
-    // A minute more where Go compiles what the Go client needs, once a machine.
-    Stage { name: "clients", budget_s: 90, work: Work::Clients, ..PLAIN },
-    Stage { name: "processes", budget_s: 480, work: Work::ProcessTests, ..PLAIN },
-];
-
-impl Work {
-    /// The commands, word by word. Always for the whole workspace: with packages chosen one by one cargo would
-    /// choose other features of their dependencies, and compile those again.
-    pub(super) fn commands(&self, root: &Path) -> Result<Vec<Vec<String>>> {
-        let words = |words: &[&str]| words.iter().map(|word| word.to_string()).collect::<Vec<_>>();
-        match self {
-            Work::Run(command) => Ok(vec![words(command)]),
-            Work::Tests => {
-                let mut tests = words(&["cargo", "test", "--workspace", "--no-fail-fast", "--lib", "--bins"]);
-                for name in test_names(root, |folder| folder != HARNESS && folder != SIMULATOR)? {
-                    tests.extend(["--test".to_string(), name]);
-                }
-                Ok(vec![tests, words(&["cargo", "test", "--workspace", "--doc"])])
-            }
-            Work::Simulation => {
-                let names = test_names(root, |folder| folder == SIMULATOR)?;
-                let mut tests = words(&["cargo", "test", "--workspace", "--no-fail-fast"]);
-                tests.extend(names.into_iter().flat_map(|name| ["--test".to_string(), name]));
-                tests.extend(words(&["--", "--nocapture"]));
-                Ok(vec![tests])
-            }
-            Work::ProcessTests => {
-                let names = test_names(root, |folder| folder == HARNESS)?;
-                let mut tests = words(&["cargo", "test", "--workspace", "--no-fail-fast"]);
-                let names: Vec<String> = names.into_iter().filter(|name| name != CLIENTS).collect();
-                tests.extend(names.iter().flat_map(|name| ["--test".to_string(), name.clone()]));
-                tests.extend(words(&["--", "--test-threads=1"]));
-                Ok(if names.is_empty() { Vec::new() } else { vec![tests] })
-            }
-            Work::Clients => {
-                let tests = ["cargo", "test", "--workspace", "--no-fail-fast", "--test", CLIENTS, "--"];
-                Ok(vec![
-                    words(&["cargo", "build", "--workspace", "--bins", "--examples"]),
-                    [words(&tests), words(&["--test-threads=1", "--nocapture"])].concat(),
-                ])
-            }
-        }
+/// The stages at this depth.
+pub(super) fn stages(depth: Depth) -> Vec<Stage> {
+    let full = depth == Depth::Full;
+    let profile = if full { "full" } else { "default" };
+    let nextest = |filter: &str| format!("cargo nextest run --workspace --profile {profile} -E '{filter}'");
+    let seeds = if full {
+        String::new()
+    } else {
+        format!("MERIDIAN_SIM_SEEDS=${{MERIDIAN_SIM_SEEDS:-{GATE_SEEDS}}} ")
+    };
+    let others = nextest(&format!("not (({SIMULATION}) or {CLIENTS} or {PROCESSES})"));
+    let mut stages = vec![
+        stage("format", 10, &["cargo fmt --all --check"]),
+        stage("codegen", 20, &["cargo xtask codegen --check"]),
+        stage("protos", 20, &["xtask/released.sh protos"]),
+        stage("tidy", 10, &["cargo xtask tidy"]),
+        stage(
+            "shell",
+            10,
+            &["git -c safe.directory='*' ls-files -z '*.sh' .ci/run ':!examples' | xargs -0 shellcheck"],
+        ),
+        stage("deny", 15, &["cargo deny check bans licenses sources"]),
+        stage("clippy", 180, &["cargo clippy --workspace --all-targets -- -D warnings"]),
+        stage("docs", 60, &["RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --lib"]),
+        stage("build", 300, &["cargo build --workspace --all-targets"]),
+        stage("tests", 300, &[&others, "cargo test --workspace --doc"]),
+        stage("simulation", if full { 600 } else { 90 }, &[&format!("{seeds}{}", nextest(SIMULATION))]),
+        // A minute more, once per machine, while Go compiles the Go client's dependencies.
+        stage("clients", 90, &["cargo build --workspace --bins --examples", &nextest(CLIENTS)]),
+        stage(
+            "processes",
+            if full { 900 } else { 120 },
+            &[&nextest(&format!("{PROCESSES} and not {UPGRADE}"))],
+        ),
+    ];
+    if full {
+        let released =
+            "MERIDIAN_RELEASED_BINARY=$(xtask/released.sh binary); export MERIDIAN_RELEASED_BINARY";
+        let upgrade = format!("{released}; {}", nextest(&format!("{PROCESSES} and {UPGRADE}")));
+        stages.push(stage("upgrade", 240, &[&upgrade]));
+        // The gate replays the fuzz seeds and their neighbours, as tests of the fuzz package.
+        stages.push(stage("fuzz", 240, &["cargo xtask fuzz"]));
     }
-}
-
-/// Names of the integration tests of the packages whose folder is wanted.
-fn test_names(root: &Path, wanted: impl Fn(&str) -> bool) -> Result<Vec<String>> {
-    let mut names = Vec::new();
-    for folder in members(root)?.iter().filter(|folder| wanted(folder)) {
-        let Ok(entries) = fs::read_dir(root.join(folder).join("tests")) else { continue };
-        for entry in entries {
-            let path = entry?.path();
-            let is_test = path.extension().is_some_and(|e| e == "rs") || path.join("main.rs").exists();
-            if let (true, Some(name)) = (is_test, path.file_stem().and_then(|stem| stem.to_str())) {
-                names.push(name.to_string());
-            }
-        }
-    }
-    names.sort();
-    names.dedup();
-    Ok(names)
-}
-
-fn members(root: &Path) -> Result<Vec<String>> {
-    let manifest: toml::Table = toml::from_str(&fs::read_to_string(root.join("Cargo.toml"))?)?;
-    let members = manifest.get("workspace").and_then(|workspace| workspace.get("members")?.as_array());
-    Ok(members.into_iter().flatten().filter_map(|member| Some(member.as_str()?.to_string())).collect())
+    stages
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+    use std::fs;
+
     use super::*;
     use crate::tidy::root;
 
     #[test]
-    fn names_are_different_and_every_stage_has_a_budget() {
-        let mut names: Vec<&str> = STAGES.iter().map(|stage| stage.name).collect();
-        names.sort_unstable();
-        names.dedup();
-        assert_eq!(names.len(), STAGES.len());
-        assert!(STAGES.iter().all(|stage| stage.budget_s > 0 && !stage.name.is_empty()));
+    fn full_suite_has_every_stage_of_the_gate_once() {
+        let names = |depth| stages(depth).iter().map(|stage| stage.name).collect::<BTreeSet<_>>();
+        assert_eq!(names(Depth::Full).len(), stages(Depth::Full).len());
+        assert!(names(Depth::Gate).is_subset(&names(Depth::Full)));
     }
 
+    /// nextest accepts a name that matches nothing, so a renamed test would silently leave the gate.
     #[test]
-    fn real_processes_run_one_at_a_time_and_they_and_seeds_run_nowhere_else() {
-        let all = test_names(&root(), |_| true).expect("reads");
-        let harness = test_names(&root(), |folder| folder == HARNESS).expect("reads");
-        let others = test_names(&root(), |folder| folder != HARNESS).expect("reads");
-        let simulated = test_names(&root(), |folder| folder == SIMULATOR).expect("reads");
-        let rest = test_names(&root(), |folder| folder != SIMULATOR).expect("reads");
-        assert!(simulated.contains(&"simulation".to_string()), "{simulated:?}");
-        assert!(
-            simulated.iter().all(|name| !rest.contains(name)),
-            "two packages have a test of the same name"
-        );
-        assert!(all.contains(&"checker".to_string()), "{all:?}");
-        assert!(
-            harness.iter().all(|name| !others.contains(name)),
-            "two packages have a test of the same name"
-        );
-        let processes = Work::ProcessTests.commands(&root()).expect("reads");
-        let clients = Work::Clients.commands(&root()).expect("reads");
-        let tests = |commands: &[Vec<String>], name: &str| {
-            let words = commands.iter().flatten();
-            words.clone().zip(words.skip(1)).any(|(option, of)| option == "--test" && of == name)
-        };
-        for name in &harness {
-            assert!(tests(&processes, name) != tests(&clients, name), "{name} runs twice, or never");
-        }
-        for command in [&processes, &clients] {
-            assert!(command.iter().flatten().any(|word| word == "--test-threads=1"));
+    fn real_process_tests_named_for_the_gate_exist() {
+        let config = fs::read_to_string(root().join(".config/nextest.toml")).expect("reads");
+        let named: Vec<&str> = config.lines().filter_map(|line| line.strip_prefix("or test(=")).collect();
+        assert!(named.iter().any(|name| name.starts_with("power_loss::")), "{named:?}");
+        for name in named {
+            let (module, test) = name.trim_end_matches(')').split_once("::").expect("module::test");
+            let path = root().join("jepsen/harness/tests/processes").join(module);
+            let source =
+                fs::read_to_string(path.with_extension("rs")).or(fs::read_to_string(path.join("mod.rs")));
+            assert!(source.expect("the module exists").contains(&format!("fn {test}(")), "{name}");
         }
     }
 }
