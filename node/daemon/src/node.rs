@@ -166,8 +166,8 @@ fn space(watched: Option<PathBuf>) -> Arc<dyn DiskSpace> {
 
 async fn load_tls(config: &Config, own: NodeId) -> Result<Option<Arc<Tls>>, TlsError> {
     let Some(files) = config.tls.clone() else { return Ok(None) };
-    let cluster = config.cluster.name.clone();
-    let loading = tokio::task::spawn_blocking(move || Tls::load(&files, &cluster, own));
+    let (cluster, hosts) = (config.cluster.name.clone(), crate::tls::advertised_hosts(config));
+    let loading = tokio::task::spawn_blocking(move || Tls::load(&files, &cluster, own, hosts));
     loading.await.map_err(|error| TlsError::Unfit(error.to_string()))?.map(Some)
 }
 

@@ -12,7 +12,7 @@ pub(crate) struct ForClients(pub(crate) Arc<Tls>);
 
 impl Greeter for ForClients {
     fn config(&self) -> Arc<rustls::ServerConfig> {
-        Arc::clone(&self.0.current.read().for_clients)
+        Arc::clone(&self.0.current.read().configs.for_clients)
     }
 
     fn peer(&self, _certificate: &CertificateDer<'_>) -> Peer {

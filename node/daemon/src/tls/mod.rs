@@ -9,20 +9,25 @@ mod names;
 mod nodes;
 mod regions;
 mod reload;
+#[cfg(test)]
+mod tests;
+mod verify;
 
 use std::sync::Arc;
 
 use meridian_model::NodeId;
 use parking_lot::RwLock;
 use rustls::client::Resumption;
+use rustls::pki_types::UnixTime;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
-use files::Files;
+use files::{Contents, Files};
 use meridian_config::{ClientCertificates, TlsConfig};
-use reload::Stamps;
+use verify::Defect;
 
 pub(crate) use clients::ForClients;
+pub(crate) use names::advertised_hosts;
 pub use names::node_name;
 pub(crate) use nodes::ForNodes;
 pub(crate) use regions::ForRegions;
@@ -52,14 +57,22 @@ pub struct Tls {
     config: TlsConfig,
     cluster: String,
     own: NodeId,
-    /// The files as they were before they were loaded.
-    loaded: Stamps,
+    /// Names that a new certificate must carry if the one in use does.
+    hosts: Vec<String>,
     current: RwLock<Current>,
 }
 
-/// What the files said when they were last read and made sense.
-#[derive(Clone)]
+/// The files in use.
 struct Current {
+    contents: Contents,
+    files: Files,
+    /// As found when they were loaded.
+    defects: Vec<Defect>,
+    configs: Configs,
+}
+
+/// The rustls configurations made from one set of files.
+struct Configs {
     for_clients: Arc<ServerConfig>,
     for_nodes: Arc<ServerConfig>,
     for_regions: Arc<ServerConfig>,
@@ -68,30 +81,53 @@ struct Current {
 
 impl Tls {
     /// Reads the files, which takes its time. Fails where they do not fit together, or where the certificate is not
-    /// this node's.
-    pub fn load(config: &TlsConfig, cluster: &str, own: NodeId) -> Result<Arc<Self>, TlsError> {
-        let loaded = reload::stamps(config);
-        let files = Files::read(config)?;
-        let current = make(&files, config, cluster, own)?;
-        Ok(Arc::new(Self {
-            loaded,
-            config: config.clone(),
-            cluster: cluster.to_string(),
-            own,
-            current: RwLock::new(current),
-        }))
+    /// this node's. Other defects are logged: there is no older certificate to fall back on.
+    pub fn load(
+        config: &TlsConfig,
+        cluster: &str,
+        own: NodeId,
+        hosts: Vec<String>,
+    ) -> Result<Arc<Self>, TlsError> {
+        let contents = Contents::read(config);
+        let files = Files::parse(&contents, config)?;
+        let configs = make(&files, config, cluster, own)?;
+        let defects = verify::defects(&files, &hosts, UnixTime::now());
+        warn_of(&defects);
+        let current = RwLock::new(Current { contents, files, defects, configs });
+        Ok(Arc::new(Self { config: config.clone(), cluster: cluster.to_string(), own, hosts, current }))
     }
 
-    /// Takes what the files say now; on failure what was taken before stays.
-    fn reload(&self) -> Result<(), TlsError> {
-        let files = Files::read(&self.config)?;
-        let current = make(&files, &self.config, &self.cluster, self.own)?;
-        *self.current.write() = current;
+    /// Verifies new files and puts them to use. On failure the files in use stay.
+    fn reload(&self, contents: Contents, now: UnixTime) -> Result<(), TlsError> {
+        let files = Files::parse(&contents, &self.config)?;
+        let configs = make(&files, &self.config, &self.cluster, self.own)?;
+        let defects = verify::defects(&files, &self.hosts, now);
+        let old = self.current.read();
+        if let Some(defect) = defects.iter().find(|defect| defect.blocks_reload(&old.defects)) {
+            return Err(files::wrong("tls.certificate", &self.config.certificate, defect));
+        }
+        let overlaps = verify::trusts(&old.files, &files, now) && verify::trusts(&files, &old.files, now);
+        drop(old);
+        if !overlaps && !defects.contains(&Defect::Untrusted) {
+            tracing::warn!(
+                "the certificate and its CA changed in one step: nodes and clients that still have the old files \
+                 cannot make new connections with this node"
+            );
+        }
+        warn_of(&defects);
+        *self.current.write() = Current { contents, files, defects, configs };
         Ok(())
     }
 }
 
-fn make(files: &Files, config: &TlsConfig, cluster: &str, own: NodeId) -> Result<Current, TlsError> {
+/// Logs the defects of files that are put to use. A missing name is none by itself: not every listen address is dialed.
+fn warn_of(defects: &[Defect]) {
+    for defect in defects.iter().filter(|defect| !matches!(defect, Defect::MissingName(_))) {
+        tracing::warn!(%defect, "other nodes and clients may refuse this node's certificate");
+    }
+}
+
+fn make(files: &Files, config: &TlsConfig, cluster: &str, own: NodeId) -> Result<Configs, TlsError> {
     let unfit = |error: &dyn std::fmt::Display| TlsError::Unfit(error.to_string());
     let known = names::nodes_in(&files.chain[0], cluster);
     if !known.contains(&own) {
@@ -127,10 +163,14 @@ fn make(files: &Files, config: &TlsConfig, cluster: &str, own: NodeId) -> Result
     let for_nodes = server()?.with_client_cert_verifier(only_nodes);
     let shown = |builder: rustls::ConfigBuilder<ServerConfig, rustls::server::WantsServerCert>| {
         let made = builder.with_single_cert(files.chain.clone(), files.key.clone_key());
-        let mut made = made.map_err(|error| unfit(&error))?;
+        let mut made = made.map_err(|error| match error {
+            rustls::Error::InconsistentKeys(_) => unfit(&"the key in tls.key does not match tls.certificate"),
+            other => unfit(&other),
+        })?;
         made.alpn_protocols = vec![b"h2".to_vec()];
         Ok::<_, TlsError>(Arc::new(made))
     };
+    let (for_clients, for_nodes, for_regions) = (shown(for_clients)?, shown(for_nodes)?, shown(for_regions)?);
     let dialing = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(VERSIONS)
         .map_err(|error| unfit(&error))?
@@ -140,10 +180,5 @@ fn make(files: &Files, config: &TlsConfig, cluster: &str, own: NodeId) -> Result
     dialing.alpn_protocols = vec![b"h2".to_vec()];
     // Each connection proves anew who it is.
     dialing.resumption = Resumption::disabled();
-    Ok(Current {
-        for_clients: shown(for_clients)?,
-        for_nodes: shown(for_nodes)?,
-        for_regions: shown(for_regions)?,
-        dialing: Arc::new(dialing),
-    })
+    Ok(Configs { for_clients, for_nodes, for_regions, dialing: Arc::new(dialing) })
 }

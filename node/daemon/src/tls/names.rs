@@ -1,5 +1,6 @@
 //! The names in a certificate.
 
+use meridian_config::Config;
 use meridian_model::NodeId;
 use rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;
@@ -10,6 +11,20 @@ const SUFFIX: &str = ".meridian";
 /// The DNS name by which nodes of `cluster` know a node.
 pub fn node_name(node: NodeId, cluster: &str) -> String {
     format!("node-{}.{}{SUFFIX}", node.0, cluster.to_ascii_lowercase())
+}
+
+/// The names by which clients and other regions may know a node: the hosts of its addresses, and its region.
+pub(crate) fn advertised_hosts(config: &Config) -> Vec<String> {
+    let listen = &config.listen;
+    let seed = config.cluster.nodes.iter().find(|node| node.id == config.node.id);
+    let addresses = [
+        Some(listen.advertise_client.as_ref().unwrap_or(&listen.client)),
+        seed.map(|node| &node.client),
+        listen.advertise_geo.as_ref().or(listen.geo.as_ref()),
+    ];
+    let hosts = addresses.into_iter().flatten().filter_map(|address| address.rsplit_once(':'));
+    let hosts = hosts.map(|(host, _)| host.trim_matches(['[', ']']).to_string());
+    hosts.chain(config.geo.iter().map(|geo| geo.region.to_string())).collect()
 }
 
 /// The DNS names in a certificate.

@@ -65,7 +65,7 @@ pub(crate) struct ForNodes(pub(crate) Arc<Tls>);
 
 impl Greeter for ForNodes {
     fn config(&self) -> Arc<rustls::ServerConfig> {
-        Arc::clone(&self.0.current.read().for_nodes)
+        Arc::clone(&self.0.current.read().configs.for_nodes)
     }
 
     fn peer(&self, certificate: &CertificateDer<'_>) -> Peer {
@@ -86,7 +86,7 @@ impl Greeter for ForNodes {
 /// The dialing side.
 impl Credentials for Tls {
     fn config(&self) -> Arc<ClientConfig> {
-        Arc::clone(&self.current.read().dialing)
+        Arc::clone(&self.current.read().configs.dialing)
     }
 
     fn name(&self, node: NodeId) -> Result<ServerName<'static>, String> {

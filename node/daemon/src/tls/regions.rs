@@ -19,7 +19,7 @@ pub(crate) struct ForRegions(pub(crate) Arc<Tls>);
 
 impl Greeter for ForRegions {
     fn config(&self) -> Arc<rustls::ServerConfig> {
-        Arc::clone(&self.0.current.read().for_regions)
+        Arc::clone(&self.0.current.read().configs.for_regions)
     }
 
     fn peer(&self, certificate: &CertificateDer<'_>) -> Peer {
@@ -39,7 +39,7 @@ impl Tls {
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
         let stream = TcpStream::connect(&address).await?;
         stream.set_nodelay(true)?;
-        let connector = TlsConnector::from(Arc::clone(&self.current.read().dialing));
+        let connector = TlsConnector::from(Arc::clone(&self.current.read().configs.dialing));
         let secured = async {
             let mut stream = connector.connect(name, stream).await?;
             // The other side judges our certificate after the handshake has ended for us: what it says first tells.

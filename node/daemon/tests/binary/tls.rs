@@ -264,6 +264,33 @@ async fn new_certificates_are_met_by_new_connections_and_broken_ones_by_nobody()
     assert!(matches!(refused, Err(Error::Connect { .. })), "{refused:?}");
 }
 
+#[tokio::test]
+async fn reload_keeps_serving_the_old_certificate_until_the_new_one_verifies() {
+    let lone = Lone::new();
+    let ours = Authority::new(lone.folder.path(), "ours");
+    let shown = ours.node(1, "lone");
+    let server = lone.serve(&shown.section(&ours.ca));
+    lone.ready();
+    let install = |new: &Shown| {
+        std::fs::rename(&new.key, &shown.key).expect("renamed");
+        std::fs::rename(&new.certificate, &shown.certificate).expect("renamed");
+    };
+    let connect = || Client::connect(config(&lone.address(0)).with_tls(tls(&ours.ca, None)));
+    let names = ["127.0.0.1", "node-1.lone.meridian"];
+    for (new, reason) in [
+        (ours.sign("expired", &names, true), "expired at 2021-01-01"),
+        (Authority::new(lone.folder.path(), "foreign").node(1, "lone"), "does not chain to a CA"),
+        (ours.sign("hostless", &names[1..], false), "does not name 127.0.0.1"),
+    ] {
+        install(&new);
+        assert!(server.says(reason).contains("CANNOT BE USED"));
+        connect().await.expect("the old certificate is served");
+    }
+    install(&ours.sign("renewed", &names, false));
+    server.says("new certificates");
+    connect().await.expect("the new certificate is served");
+}
+
 #[test]
 fn plaintext_stays_on_this_machine_unless_told_otherwise() {
     let lone = Lone::new();
