@@ -44,16 +44,19 @@ pub struct LimitsConfig {
     pub raft_connections_per_address_max: usize,
     /// As `client_window_bytes`, for the raft listener.
     pub raft_window_bytes: usize,
-    /// Connections to the geo listener: each node of another region has one, and more for a moment.
+    /// Authenticated connections to the geo listener: each node of another region has one, and more for a moment.
     pub geo_connections_max: usize,
+    /// Connections to the geo listener that have not authenticated yet. A new one evicts an older one.
+    pub geo_unauthenticated_connections_max: usize,
     /// As `client_window_bytes`, for the geo listener. A share over the time there and back is the most that a node of
     /// another region can ship.
     pub geo_window_bytes: usize,
     /// Connections to the admin listener, where there is one.
     pub admin_connections_max: usize,
-    /// Time from accepting a connection to its first complete HTTP/2 preface, TLS included, in milliseconds.
+    /// Time from accepting a connection to its first complete HTTP/2 preface, TLS included, in milliseconds. On the geo
+    /// listener: to its authentication.
     pub handshake_ms_max: u64,
-    /// How long a connection of a client may have no request under way, in milliseconds.
+    /// How long a connection of a client or another region may have no request under way, in milliseconds.
     pub idle_ms_max: u64,
     /// Time between pings of this node to whoever is connected, and how long the answer may take, in milliseconds.
     pub keepalive_ms: u64,
@@ -79,6 +82,7 @@ impl Default for LimitsConfig {
             raft_connections_per_address_max: 64,
             raft_window_bytes: 1024 * MIB,
             geo_connections_max: 64,
+            geo_unauthenticated_connections_max: 128,
             geo_window_bytes: 1024 * MIB,
             admin_connections_max: 64,
             handshake_ms_max: 5_000,
@@ -122,6 +126,7 @@ impl LimitsConfig {
             ("limits.raft_connections_max", self.raft_connections_max),
             ("limits.raft_connections_per_address_max", self.raft_connections_per_address_max),
             ("limits.geo_connections_max", self.geo_connections_max),
+            ("limits.geo_unauthenticated_connections_max", self.geo_unauthenticated_connections_max),
             ("limits.admin_connections_max", self.admin_connections_max),
             ("limits.handshake_ms_max", self.handshake_ms_max as usize),
             ("limits.idle_ms_max", self.idle_ms_max as usize),

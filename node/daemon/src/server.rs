@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_config::LimitsConfig;
+use meridian_model::limits::RPC_BYTES_MAX;
 use meridian_raft::Supervisor;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -12,7 +13,7 @@ use tonic::transport::server::Router;
 use tower::layer::util::{Identity, Stack};
 
 use crate::authentication::{Authenticate, Authentication};
-use crate::entrance::{Bounds, Entrance, Greeter};
+use crate::entrance::{Bounds, Entrance, Greeter, ProbationBounds};
 use crate::intake::Intake;
 use crate::listen::Bound;
 use crate::node::NodeError;
@@ -30,6 +31,14 @@ const REFUSED_MAX: usize = 1_024;
 const CLIENT_FRAME_BYTES_MAX: u32 = 64 * 1024;
 /// The same from a node: fewer and larger ones take less work.
 const NODE_FRAME_BYTES_MAX: u32 = 256 * 1024;
+
+/// Requests under way on one connection to the geo listener. A link or an audit has a connection of its own.
+const GEO_STREAMS_MAX: u32 = 8;
+/// What a connection to the geo listener may send until it has authenticated: a TLS handshake with a certificate
+/// chain, the headers of a call and a hello. A region sends nothing more before it is welcomed.
+const GEO_UNAUTHENTICATED_BYTES_MAX: usize = 32 * 1024;
+/// How long such a connection is safe from eviction: three round trips to a distant region.
+const GEO_EVICTION_GRACE: Duration = Duration::from_millis(750);
 
 /// A server that knows who calls, and then counts what is sent.
 pub(crate) type Guarded = Server<Stack<Intake, Stack<Authentication, Identity>>>;
@@ -67,8 +76,16 @@ pub(crate) fn for_nodes(limits: &LimitsConfig) -> Server {
 }
 
 /// For other regions: they are far away, and more is on its way.
-pub(crate) fn for_regions(limits: &LimitsConfig) -> Server {
+pub(crate) fn for_regions(limits: &LimitsConfig) -> Server<Stack<Intake, Identity>> {
+    let (regions, strangers) = (limits.geo_connections_max, limits.geo_unauthenticated_connections_max);
+    // Whatever strangers hold, each authenticated connection has room for its calls and one message of the largest size.
+    let requests_max = regions.saturating_add(strangers).saturating_mul(GEO_STREAMS_MAX as usize);
+    let of_strangers = strangers.saturating_mul(GEO_UNAUTHENTICATED_BYTES_MAX);
+    let bytes_max = regions.saturating_mul(RPC_BYTES_MAX).saturating_add(of_strangers);
     server(limits, limits.geo_window(), NODE_FRAME_BYTES_MAX)
+        .max_concurrent_streams(limits.streams_per_connection_max.min(GEO_STREAMS_MAX))
+        .timeout(Duration::from_millis(limits.request_ms_max))
+        .layer(Intake::of_regions(limits, requests_max, bytes_max))
 }
 
 fn bounds(limits: &LimitsConfig, connections_max: usize, per_address_max: usize) -> Bounds {
@@ -84,13 +101,13 @@ fn bounds(limits: &LimitsConfig, connections_max: usize, per_address_max: usize)
 /// The entrance of the client listener.
 pub(crate) fn client_entrance(limits: &LimitsConfig, tls: Option<&Arc<Tls>>) -> Entrance {
     let bounds = bounds(limits, limits.client_connections_max, limits.client_connections_per_address_max);
-    Entrance { name: "client", bounds, greeter: tls.map(for_clients_of) }
+    Entrance { name: "client", bounds, greeter: tls.map(for_clients_of), probation: None }
 }
 
 /// The entrance of the admin listener.
 pub(crate) fn admin_entrance(limits: &LimitsConfig, tls: Option<&Arc<Tls>>) -> Entrance {
     let bounds = bounds(limits, limits.admin_connections_max, limits.admin_connections_max);
-    Entrance { name: "admin", bounds, greeter: tls.map(for_clients_of) }
+    Entrance { name: "admin", bounds, greeter: tls.map(for_clients_of), probation: None }
 }
 
 /// The entrance of the raft listener.
@@ -98,14 +115,20 @@ pub(crate) fn raft_entrance(limits: &LimitsConfig, tls: Option<&Arc<Tls>>) -> En
     let bounds = bounds(limits, limits.raft_connections_max, limits.raft_connections_per_address_max);
     let greeter = tls.map(|tls| Arc::new(ForNodes(Arc::clone(tls))) as Arc<dyn Greeter>);
     // Nodes keep connections that they will need when something happens.
-    Entrance { name: "raft", bounds: Bounds { idle_max: NEVER, ..bounds }, greeter }
+    Entrance { name: "raft", bounds: Bounds { idle_max: NEVER, ..bounds }, greeter, probation: None }
 }
 
 /// The entrance of the geo listener.
 pub(crate) fn geo_entrance(limits: &LimitsConfig, tls: Option<&Arc<Tls>>) -> Entrance {
     let bounds = bounds(limits, limits.geo_connections_max, limits.geo_connections_max);
     let greeter = tls.map(|tls| Arc::new(ForRegions(Arc::clone(tls))) as Arc<dyn Greeter>);
-    Entrance { name: "geo", bounds: Bounds { idle_max: NEVER, ..bounds }, greeter }
+    let probation = ProbationBounds {
+        connections_max: limits.geo_unauthenticated_connections_max,
+        grace: GEO_EVICTION_GRACE,
+        time_max: bounds.handshake_max,
+        bytes_max: GEO_UNAUTHENTICATED_BYTES_MAX,
+    };
+    Entrance { name: "geo", bounds, greeter, probation: Some(probation) }
 }
 
 /// Longer than any node runs.

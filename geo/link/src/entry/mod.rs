@@ -60,7 +60,7 @@ pub trait Ingress: Send + Sync + 'static {
 /// Bounds of what other regions may occupy.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryConfig {
-    /// Streams at once.
+    /// Streams at once whose hello was accepted.
     pub sessions_max: usize,
     /// Logs on one stream.
     pub lanes_max: usize,
@@ -110,15 +110,16 @@ impl Entry {
 
     /// Serves a stream until it ends. Dropped, it ends, and what was proposed is applied nevertheless.
     pub async fn serve(&self, shown: Shown, mut said: mpsc::Receiver<Said>, heard: mpsc::Sender<Heard>) {
-        let Some(place) = self.place() else {
-            return self.dismiss(None, Dismissal::TooMany, &heard).await;
-        };
         let greeted = self.greet(&shown, &mut said).await;
         let hello = match greeted {
             Ok(hello) => hello,
             Err((from, why)) => return self.dismiss(from, why, &heard).await,
         };
         let peer = hello.from.clone();
+        // Only now: streams of strangers must not use up the sessions.
+        let Some(place) = self.place() else {
+            return self.dismiss(Some(peer), Dismissal::TooMany, &heard).await;
+        };
         tracing::info!(region = %peer, "another region opened a stream");
         let mut session = Session::new(self, place.id, shown, hello, said, heard.clone());
         let ended = session.run().await;

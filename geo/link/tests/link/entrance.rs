@@ -290,7 +290,9 @@ async fn no_more_streams_than_there_may_be() {
     let mut first = serve(entry.clone());
     first.say(Said::Hello(hello())).await;
     assert!(matches!(first.hear().await, Some(Heard::Welcome(_))));
-    assert_eq!(serve(entry.clone()).hear().await, Some(Heard::Dismissed(Dismissal::TooMany)));
+    let mut second = serve(entry.clone());
+    second.say(Said::Hello(hello())).await;
+    assert_eq!(second.hear().await, Some(Heard::Dismissed(Dismissal::TooMany)));
     drop(first);
     crate::world::until("the first one's place is free", || entry.sessions().is_empty()).await;
 }

@@ -3,8 +3,8 @@
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use tonic::transport::server::Connected;
 use super::Bounds;
 use super::frames::Frames;
 use super::layered::{Hook, Layered};
-use super::places::Place;
+use super::places::{Place, Places};
+use super::probation::Ticket;
 use crate::listen::Io;
 
 /// One more frame that carries nothing is allowed for so many bytes written: gRPC clients measure the way with a PING
@@ -24,10 +25,10 @@ use crate::listen::Io;
 const BYTES_PER_FRAME: usize = 32;
 
 /// Who is at the other end, and what it has under way. Every request carries it as an extension.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Peer(Arc<Known>);
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Known {
     /// The nodes it may speak for; none where nobody asked for a certificate.
     nodes: Option<Vec<NodeId>>,
@@ -36,6 +37,16 @@ struct Known {
     under_way: AtomicUsize,
     /// Requests begun, and those that ended.
     moves: AtomicU64,
+    /// Set where the listener has a probation.
+    probation: OnceLock<(Arc<Ticket>, Arc<Places>)>,
+}
+
+/// How a connection counts against the bounds of its listener.
+pub(super) enum Admission {
+    /// It has its place.
+    Placed(Place),
+    /// It gets one of these places when it authenticates.
+    OnProbation(Arc<Ticket>, Arc<Places>),
 }
 
 impl Peer {
@@ -64,6 +75,17 @@ impl Peer {
         self.0.nodes.as_deref()
     }
 
+    /// Records that a request has proved who is at the other end, which ends the connection's probation. False if the
+    /// listener has no place for it: the request must then be refused.
+    pub(crate) fn authenticate(&self) -> bool {
+        self.0.probation.get().is_none_or(|(ticket, places)| ticket.authenticate(places))
+    }
+
+    /// How many bytes it may send in all, while it is on probation.
+    pub(crate) fn probation_bytes_max(&self) -> Option<usize> {
+        self.0.probation.get()?.0.bytes_max()
+    }
+
     /// A request of it is under way until the result is dropped.
     pub(crate) fn begin(&self) -> UnderWay {
         self.0.under_way.fetch_add(1, Ordering::Relaxed);
@@ -90,17 +112,24 @@ pub(crate) type Connection = Layered<Watched>;
 pub(crate) struct Watched {
     peer: Peer,
     watch: Watch,
-    _place: Place,
+    _place: Option<Place>,
 }
 
 impl Connection {
     pub(super) fn new(
         io: Box<dyn Io>,
         peer: Peer,
-        place: Place,
+        admission: Admission,
         bounds: Bounds,
         greeted_by: Instant,
     ) -> Self {
+        let place = match admission {
+            Admission::Placed(place) => Some(place),
+            Admission::OnProbation(ticket, places) => {
+                peer.0.probation.get_or_init(|| (ticket, places));
+                None
+            }
+        };
         let alarm = Box::pin(tokio::time::sleep_until(greeted_by));
         let watch = Watch {
             bounds,
@@ -204,7 +233,6 @@ impl Hook for Watched {
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
-    use super::super::places::Places;
     use super::*;
 
     const IDLE: Duration = Duration::from_millis(600);
@@ -219,7 +247,7 @@ mod tests {
             idle_max: IDLE,
             control_frames_per_second_max: 100,
         };
-        let place = Places::new(bounds).take(None).expect("a place");
+        let place = Admission::Placed(Places::new(bounds).take(None).expect("a place"));
         let peer = Peer::unknown();
         let mut connection =
             Connection::new(Box::new(server), peer.clone(), place, bounds, Instant::now() + IDLE);

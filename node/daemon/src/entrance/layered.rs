@@ -18,6 +18,11 @@ pub(super) trait Hook: Unpin {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>>;
 
+    /// Called before every read and write, which fails if this does.
+    fn check(&mut self, _cx: &mut Context<'_>) -> io::Result<()> {
+        Ok(())
+    }
+
     /// So many bytes were written to it.
     fn wrote(&mut self, _bytes: usize) {}
 }
@@ -35,12 +40,14 @@ impl<H: Hook> AsyncRead for Layered<H> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let Self { io, hook } = &mut *self;
+        hook.check(cx)?;
         hook.poll_read(io, cx, buf)
     }
 }
 
 impl<H: Hook> AsyncWrite for Layered<H> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.hook.check(cx)?;
         let written = std::task::ready!(Pin::new(&mut self.io).poll_write(cx, buf))?;
         self.hook.wrote(written);
         Poll::Ready(Ok(written))
@@ -51,6 +58,7 @@ impl<H: Hook> AsyncWrite for Layered<H> {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.hook.check(cx)?;
         let written = std::task::ready!(Pin::new(&mut self.io).poll_write_vectored(cx, bufs))?;
         self.hook.wrote(written);
         Poll::Ready(Ok(written))
@@ -61,6 +69,7 @@ impl<H: Hook> AsyncWrite for Layered<H> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.hook.check(cx)?;
         Pin::new(&mut self.io).poll_flush(cx)
     }
 

@@ -7,6 +7,7 @@ mod frames;
 mod handshake;
 mod layered;
 mod places;
+mod probation;
 mod sniff;
 
 use std::io;
@@ -20,10 +21,13 @@ use tokio_stream::wrappers::ReceiverStream;
 
 pub(crate) use connection::{Connection, Peer, UnderWay};
 pub(crate) use handshake::Greeter;
+pub(crate) use probation::ProbationBounds;
 
-use crate::listen::{Accepted, Bound};
+use crate::listen::{Accepted, Bound, Io};
+use connection::Admission;
 use farewell::Why;
 use places::Places;
+use probation::Probation;
 
 /// Connections that passed and that the server has not taken yet.
 const PASSED: usize = 16;
@@ -52,6 +56,9 @@ pub(crate) struct Entrance {
     pub(crate) bounds: Bounds,
     /// Says who connects. Absent: plaintext, and nobody knows.
     pub(crate) greeter: Option<Arc<dyn Greeter>>,
+    /// Present: a connection counts against `bounds` only once a request on it has called [`Peer::authenticate`], and
+    /// against these until then.
+    pub(crate) probation: Option<ProbationBounds>,
 }
 
 impl Entrance {
@@ -60,6 +67,7 @@ impl Entrance {
         let (passed, connections) = mpsc::channel(PASSED);
         let door = Arc::new(Door {
             places: Places::new(self.bounds),
+            probation: self.probation.map(|bounds| Probation::new(self.name, bounds)),
             refusals: Refusals::default(),
             entrance: self,
         });
@@ -71,6 +79,7 @@ impl Entrance {
 struct Door {
     entrance: Entrance,
     places: Arc<Places>,
+    probation: Option<Arc<Probation>>,
     refusals: Refusals,
 }
 
@@ -96,33 +105,42 @@ impl Door {
         }
     }
 
-    /// Lets a connection through, or sends it away. What takes time is done elsewhere.
-    async fn meet(self: Arc<Self>, accepted: Accepted, passed: &Passed) {
-        let until = Instant::now() + self.entrance.bounds.handshake_max;
-        let remote = accepted.remote;
-        let place = match self.places.take(remote) {
-            Ok(place) => place,
+    /// Counts a connection against the listener's bounds, or sends it away.
+    async fn admit(&self, accepted: Accepted) -> Option<(Box<dyn Io>, Admission)> {
+        if let Some(probation) = &self.probation {
+            let (io, ticket) = probation.admit(accepted).await;
+            return Some((io, Admission::OnProbation(ticket, Arc::clone(&self.places))));
+        }
+        match self.places.take(accepted.remote) {
+            Ok(place) => Some((accepted.io, Admission::Placed(place))),
             Err(full) => {
-                self.refusals.note(self.entrance.name, remote, full.why());
+                self.refusals.note(self.entrance.name, accepted.remote, full.why());
                 if self.entrance.greeter.is_none() {
                     farewell::send_now(accepted.io, Why::Full(full));
                 }
-                return;
+                None
             }
-        };
+        }
+    }
+
+    /// Lets a connection through, or sends it away. The TLS handshake is done elsewhere.
+    async fn meet(self: Arc<Self>, accepted: Accepted, passed: &Passed) {
+        let remote = accepted.remote;
+        let Some((io, admission)) = self.admit(accepted).await else { return };
+        let until = Instant::now() + self.entrance.bounds.handshake_max;
         let bounds = self.entrance.bounds;
         let Some(greeter) = self.entrance.greeter.clone() else {
-            let connection = Connection::new(accepted.io, Peer::unknown(), place, bounds, until);
+            let connection = Connection::new(io, Peer::unknown(), admission, bounds, until);
             // The server has stopped.
             let _ = passed.send(Ok(connection)).await;
             return;
         };
         let passed = passed.clone();
         tokio::spawn(async move {
-            let greeted = tokio::time::timeout_at(until, handshake::meet(&*greeter, accepted.io)).await;
+            let greeted = tokio::time::timeout_at(until, handshake::meet(&*greeter, io)).await;
             match greeted {
                 Ok(Ok((io, peer))) => {
-                    let connection = Connection::new(io, peer, place, bounds, until);
+                    let connection = Connection::new(io, peer, admission, bounds, until);
                     let _ = passed.send(Ok(connection)).await;
                 }
                 Ok(Err(why)) => self.refusals.note(self.entrance.name, remote, &why),

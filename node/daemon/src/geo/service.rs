@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
-use meridian_geo_link::{Entry, STREAM_MESSAGES, Said, Shown};
+use meridian_geo_link::{Dismissal, Entry, Heard, STREAM_MESSAGES, Said, Shown};
 use meridian_proto::geo as pb;
 use meridian_proto::geo::geo_service_server::GeoService;
 use tokio::sync::mpsc;
@@ -13,6 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::wire;
 use crate::entrance::Peer;
+use crate::intake::Held;
 
 /// What other regions may ask of this one.
 pub(crate) struct Geo {
@@ -27,7 +28,9 @@ impl GeoService for Geo {
         &self,
         request: Request<Streaming<pb::LinkRequest>>,
     ) -> Result<Response<Self::LinkStream>, Status> {
-        let names = request.extensions().get::<Peer>().map(|peer| peer.names().to_vec()).unwrap_or_default();
+        let peer = request.extensions().get::<Peer>().cloned().unwrap_or_else(Peer::unknown);
+        let names = peer.names().to_vec();
+        request.extensions().get::<Held>().into_iter().for_each(Held::is_stream);
         let (said, taken) = mpsc::channel(STREAM_MESSAGES);
         let (told, heard) = mpsc::channel(STREAM_MESSAGES);
         let entry = Arc::clone(&self.entry);
@@ -38,7 +41,13 @@ impl GeoService for Geo {
                 () = listen(request.into_inner(), said) => {}
             }
         });
-        let answers = ReceiverStream::new(heard).map(|heard| Ok(wire::heard(heard)));
+        let answers = ReceiverStream::new(heard).map(move |heard| match heard {
+            // A welcome means that the hello was accepted.
+            Heard::Welcome(_) if !peer.authenticate() => {
+                Ok(wire::heard(Heard::Dismissed(Dismissal::TooMany)))
+            }
+            heard => Ok(wire::heard(heard)),
+        });
         Ok(Response::new(Box::pin(answers)))
     }
 }

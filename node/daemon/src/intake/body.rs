@@ -16,6 +16,7 @@ use tonic::Status;
 
 use super::Seat;
 use super::framing::Framing;
+use crate::entrance::Peer;
 
 /// The bytes that one request holds until the last one who has this lets go. A handler keeps it until the message
 /// is admitted; one that reads a stream says so, and then the bytes of a message come back when the next is read.
@@ -82,11 +83,28 @@ pub(super) struct Metered {
     message_max: Duration,
     /// When the message that has begun must be complete; made with the first one that comes in pieces.
     deadline: Option<Pin<Box<Sleep>>>,
+    sender: Option<Peer>,
 }
 
 impl Metered {
     pub(super) fn new(inner: tonic::body::Body, held: Held, message_max: Duration) -> Self {
-        Self { inner, held, framing: Framing::default(), message_max, deadline: None }
+        Self { inner, held, framing: Framing::default(), message_max, deadline: None, sender: None }
+    }
+
+    /// The same body, sent by this peer.
+    pub(super) fn sent_by(self, sender: Option<Peer>) -> Self {
+        Self { sender, ..self }
+    }
+
+    /// Refuses a message that is too long for a sender on probation, before the decoder reserves a buffer for it.
+    fn check_length(&self) -> Result<(), Failure> {
+        match self.sender.as_ref().and_then(Peer::probation_bytes_max) {
+            Some(bytes_max) if self.framing.announced() > bytes_max => {
+                let why = format!("a connection may send {bytes_max} bytes before it has authenticated");
+                Err(Failure::new(ErrorReason::Unauthenticated, why))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn read(&mut self, data: &[u8]) {
@@ -134,6 +152,7 @@ impl Body for Metered {
         {
             this.held.take(data.len())?;
             this.read(data);
+            this.check_length()?;
         }
         Poll::Ready(frame)
     }

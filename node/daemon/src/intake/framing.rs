@@ -49,6 +49,11 @@ impl Framing {
     pub(super) fn open(&self) -> usize {
         self.open
     }
+
+    /// Bytes that the open message will have, prefix included, as far as they are announced.
+    pub(super) fn announced(&self) -> usize {
+        self.open + self.left
+    }
 }
 
 #[cfg(test)]

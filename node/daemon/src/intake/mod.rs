@@ -54,6 +54,12 @@ impl Intake {
         Self { bytes: Arc::new(Semaphore::new(RPC_BYTES_MAX)), ..Self::new(limits) }
     }
 
+    /// The counts of the geo listener, apart from those of clients: so many requests, and so many bytes.
+    pub(crate) fn of_regions(limits: &LimitsConfig, requests_max: usize, bytes_max: usize) -> Self {
+        let semaphore = |permits: usize| Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
+        Self { requests: semaphore(requests_max), bytes: semaphore(bytes_max), ..Self::new(limits) }
+    }
+
     fn seat(&self, peer: Option<&Peer>) -> Option<Seat> {
         let request = Arc::clone(&self.requests).try_acquire_owned().ok()?;
         Some(Seat { _request: request, _under_way: peer.map(Peer::begin) })
@@ -101,7 +107,8 @@ where
         let held = Held::new(Arc::clone(&self.intake.bytes));
         let (mut parts, body) = request.into_parts();
         parts.extensions.insert(held.clone());
-        let body = Body::new(Metered::new(body, held, self.intake.message_max));
+        let sender = parts.extensions.get::<Peer>().cloned();
+        let body = Body::new(Metered::new(body, held, self.intake.message_max).sent_by(sender));
         let answer = self.inner.call(Request::from_parts(parts, body));
         Box::pin(async move { Ok(answer.await?.map(|body| Body::new(Occupied::new(body, seat)))) })
     }

@@ -6,6 +6,7 @@ mod callers;
 mod delayed;
 mod dev;
 mod founders;
+mod geo_listener;
 mod golden;
 mod measuring;
 mod operators;

@@ -36,7 +36,8 @@ impl AuditService for AuditsOfRegion {
         &self,
         request: Request<pb::GetHeadsRequest>,
     ) -> Result<Response<pb::GetHeadsResponse>, Status> {
-        let names = request.extensions().get::<Peer>().map(|peer| peer.names().to_vec()).unwrap_or_default();
+        let peer = request.extensions().get::<Peer>().cloned().unwrap_or_else(Peer::unknown);
+        let names = peer.names().to_vec();
         let request = request.into_inner();
         let nonsense = |field: &str| Failure::invalid(field, "makes no sense");
         let hello = request.hello.and_then(wire::hello_from).ok_or_else(|| nonsense("hello"))?;
@@ -45,6 +46,10 @@ impl AuditService for AuditsOfRegion {
         // Whoever may not ship into a namespace learns nothing of it, not even that it is there.
         let believed = self.entry.may_ask(&Shown { names }, &hello, &topic);
         believed.map_err(|why| Status::permission_denied(why.to_string()))?;
+        if !peer.authenticate() {
+            let why = "the geo listener has as many connections as it may";
+            return Err(Failure::new(ErrorReason::Unavailable, why).into());
+        }
         let log = wire::log_from(&request.log).ok_or_else(|| nonsense("log"))?;
         let asked = request.asked.map(wire::asked_from).ok_or_else(|| nonsense("asked"))?;
         let place = Place { topic, partition: request.partition };
