@@ -10,7 +10,8 @@ use meridian_storage::journal::{Contents, Journal, JournalOptions, PLACE_BYTES, 
 use super::{Met, room};
 use crate::{heal, memory};
 
-const OPTIONS: JournalOptions = JournalOptions { file_bytes: 1024 * 1024, page_cache_bytes: 0, sync: true };
+const OPTIONS: JournalOptions =
+    JournalOptions { file_bytes: 1024 * 1024, page_cache_bytes: 0, open_files_max: 128, sync: true };
 const FILE: &str = "0000000000000001.journal";
 const WITNESS: &str = "witness";
 const WITNESS_BYTES: usize = 32;

@@ -53,6 +53,8 @@ pub struct LimitsConfig {
     pub geo_window_bytes: usize,
     /// Connections to the admin listener, where there is one.
     pub admin_connections_max: usize,
+    /// Connections to the metrics listener, where there is one. A new one evicts an older one.
+    pub metrics_connections_max: usize,
     /// Time from accepting a connection to its first complete HTTP/2 preface, TLS included, in milliseconds. On the geo
     /// listener: to its authentication.
     pub handshake_ms_max: u64,
@@ -85,6 +87,7 @@ impl Default for LimitsConfig {
             geo_unauthenticated_connections_max: 128,
             geo_window_bytes: 1024 * MIB,
             admin_connections_max: 64,
+            metrics_connections_max: 64,
             handshake_ms_max: 5_000,
             idle_ms_max: 300_000,
             keepalive_ms: 10_000,
@@ -128,6 +131,7 @@ impl LimitsConfig {
             ("limits.geo_connections_max", self.geo_connections_max),
             ("limits.geo_unauthenticated_connections_max", self.geo_unauthenticated_connections_max),
             ("limits.admin_connections_max", self.admin_connections_max),
+            ("limits.metrics_connections_max", self.metrics_connections_max),
             ("limits.handshake_ms_max", self.handshake_ms_max as usize),
             ("limits.idle_ms_max", self.idle_ms_max as usize),
             ("limits.keepalive_ms", self.keepalive_ms as usize),

@@ -10,6 +10,7 @@ use meridian_config::{
     ClusterConfig, Config, FounderConfig, GeoConfig, LimitsConfig, ListenConfig, LogConfig, NodeConfig,
     RaftConfig, StorageConfig,
 };
+use meridian_daemon::descriptors::Budget;
 use meridian_daemon::telemetry::logs;
 
 use crate::serve::{self, Afterwards, Opened, ServeError};
@@ -102,10 +103,11 @@ pub(crate) async fn run(args: DevArgs, afterwards: &mut Afterwards) -> ExitCode 
 
 async fn play(args: &DevArgs, opened: &mut Vec<Opened>) -> Result<(), ServeError> {
     let told_to_stop = serve::told_to_stop().map_err(ServeError::Signals)?;
+    let budget = Budget::claim(&args.config(0, 1), usize::from(args.regions) * args.nodes as usize)?;
     let mut nodes = Vec::new();
     for region in 0..args.regions {
         for id in 1..=args.nodes {
-            nodes.push(serve::start(args.config(region, id), opened).await?);
+            nodes.push(serve::start(args.config(region, id), budget, opened).await?);
         }
     }
     match args.regions {

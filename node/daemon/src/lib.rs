@@ -6,6 +6,7 @@ pub mod authentication;
 mod cluster_check;
 pub mod comparison;
 pub mod control_plane;
+pub mod descriptors;
 pub mod destinations;
 mod entrance;
 pub mod folder;

@@ -38,7 +38,7 @@ use crate::geo::{self, AtWork, Auditor, GeoParts, GeoRoom, SharedSubscriptions};
 use crate::intake::Intake;
 use crate::keeper::{DiskSpace, Keeper};
 use crate::letterbox::Letterboxes;
-use crate::listen::Bound;
+use crate::listen::{Bound, Listen, TcpListen};
 use crate::node::NodeError;
 use crate::probe::Prober;
 use crate::routes::Routing;
@@ -361,8 +361,9 @@ impl Rooms {
     ) -> Result<Option<String>, NodeError> {
         let Some(address) = self.config.listen.metrics.clone() else { return Ok(None) };
         let failed = |error| NodeError::Listen { key: "listen.metrics", address: address.clone(), error };
-        let listener = tokio::net::TcpListener::bind(&address).await.map_err(failed)?;
-        let bound = listener.local_addr().map_err(failed)?.to_string();
+        let listener = TcpListen.bind(&address).await.map_err(failed)?;
+        let bound = listener.address.clone();
+        let listener = server::metrics_listener(&self.config.limits, listener);
         let source = crate::telemetry::metrics::Source {
             registry: Arc::clone(&self.registry),
             parts: self.parts.clone(),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use meridian_config::{Config, ConfigError, LogFormat};
+use meridian_daemon::descriptors::{Budget, BudgetError};
 use meridian_daemon::folder::{DataFolder, FolderError};
 use meridian_daemon::telemetry::logs;
 use meridian_daemon::{Node, NodeError, NodeParts};
@@ -31,6 +32,8 @@ impl Clock for SystemClock {
 pub(crate) enum ServeError {
     #[error(transparent)]
     Config(#[from] ConfigError),
+    #[error(transparent)]
+    Descriptors(#[from] BudgetError),
     #[error(transparent)]
     Folder(#[from] FolderError),
     #[error("the data folder cannot be opened: {0}")]
@@ -111,7 +114,8 @@ async fn serve(config: Config, opened: &mut Vec<Opened>) -> Result<(), ServeErro
     let ready_file = config.node.ready_file.clone();
     // Before anybody can know that it runs.
     let told_to_stop = told_to_stop().map_err(ServeError::Signals)?;
-    let mut node = start(config, opened).await?;
+    let budget = Budget::claim(&config, 1)?;
+    let mut node = start(config, budget, opened).await?;
     if let Some(path) = ready_file {
         let ready = serde_json::json!({
             "node": node.id().0,
@@ -147,7 +151,12 @@ async fn serve(config: Config, opened: &mut Vec<Opened>) -> Result<(), ServeErro
 }
 
 /// Opens the data folder, sets damaged data aside, and starts the node. The folder stays locked in `opened`.
-pub(crate) async fn start(config: Config, opened: &mut Vec<Opened>) -> Result<Node, ServeError> {
+pub(crate) async fn start(
+    mut config: Config,
+    budget: Budget,
+    opened: &mut Vec<Opened>,
+) -> Result<Node, ServeError> {
+    config.limits = budget.limits;
     let id = NodeId(config.node.id);
     let name = config.cluster.name.clone();
     let mut folder = DataFolder::open(&config.node.data, id, &name, draw)?;
@@ -156,6 +165,8 @@ pub(crate) async fn start(config: Config, opened: &mut Vec<Opened>) -> Result<No
         cache_bytes: config.storage.cache_bytes,
         memtable_bytes: config.storage.memtable_bytes,
         page_cache_bytes: config.storage.page_cache_bytes,
+        open_tables_max: budget.open_tables_max,
+        open_journal_files_max: budget.open_journal_files_max,
         unsafe_no_sync: config.storage.unsafe_no_sync,
     };
     if options.unsafe_no_sync {

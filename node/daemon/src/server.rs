@@ -13,7 +13,7 @@ use tonic::transport::server::Router;
 use tower::layer::util::{Identity, Stack};
 
 use crate::authentication::{Authenticate, Authentication};
-use crate::entrance::{Bounds, Entrance, Greeter, ProbationBounds};
+use crate::entrance::{Bounds, Entrance, Greeter, HttpListener, ProbationBounds};
 use crate::intake::Intake;
 use crate::listen::Bound;
 use crate::node::NodeError;
@@ -39,6 +39,8 @@ const GEO_STREAMS_MAX: u32 = 8;
 const GEO_UNAUTHENTICATED_BYTES_MAX: usize = 32 * 1024;
 /// How long such a connection is safe from eviction: three round trips to a distant region.
 const GEO_EVICTION_GRACE: Duration = Duration::from_millis(750);
+/// How long a connection to the metrics listener is safe from eviction: the time for a scrape.
+const METRICS_EVICTION_GRACE: Duration = Duration::from_millis(250);
 
 /// A server that knows who calls, and then counts what is sent.
 pub(crate) type Guarded = Server<Stack<Intake, Stack<Authentication, Identity>>>;
@@ -129,6 +131,17 @@ pub(crate) fn geo_entrance(limits: &LimitsConfig, tls: Option<&Arc<Tls>>) -> Ent
         bytes_max: GEO_UNAUTHENTICATED_BYTES_MAX,
     };
     Entrance { name: "geo", bounds, greeter, probation: Some(probation) }
+}
+
+/// The metrics listener.
+pub(crate) fn metrics_listener(limits: &LimitsConfig, bound: Bound) -> HttpListener {
+    let bounds = ProbationBounds {
+        connections_max: limits.metrics_connections_max,
+        grace: METRICS_EVICTION_GRACE,
+        time_max: NEVER,
+        bytes_max: usize::MAX,
+    };
+    HttpListener::new("metrics", bound, bounds)
 }
 
 /// Longer than any node runs.

@@ -81,7 +81,7 @@ fn recover(config: &Config, args: &UnsafeRecoverArgs) -> Result<(), Refused> {
         cache_bytes: config.storage.cache_bytes,
         memtable_bytes: config.storage.memtable_bytes,
         page_cache_bytes: config.storage.page_cache_bytes,
-        unsafe_no_sync: false,
+        ..RocksOptions::default()
     };
     let rocks = RocksEngine::open(&folder.engine(), &options)?;
     let closed = rocks.closed();

@@ -5,6 +5,7 @@ mod connection;
 mod farewell;
 mod frames;
 mod handshake;
+mod http1;
 mod layered;
 mod places;
 mod probation;
@@ -21,6 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 pub(crate) use connection::{Connection, Peer, UnderWay};
 pub(crate) use handshake::Greeter;
+pub(crate) use http1::HttpListener;
 pub(crate) use probation::ProbationBounds;
 
 use crate::listen::{Accepted, Bound, Io};
@@ -83,25 +85,18 @@ struct Door {
     refusals: Refusals,
 }
 
+type Incoming = BoxStream<'static, io::Result<Accepted>>;
 type Passed = mpsc::Sender<io::Result<Connection>>;
 
 impl Door {
-    async fn keep(self: Arc<Self>, mut incoming: BoxStream<'static, io::Result<Accepted>>, passed: Passed) {
+    async fn keep(self: Arc<Self>, mut incoming: Incoming, passed: Passed) {
         loop {
             let accepted = tokio::select! {
-                accepted = incoming.next() => accepted,
+                accepted = next_connection(self.entrance.name, &mut incoming, &self.refusals) => accepted,
                 () = passed.closed() => return,
             };
-            match accepted {
-                Some(Ok(accepted)) => self.clone().meet(accepted, &passed).await,
-                Some(Err(error)) if is_exhausted(&error) => {
-                    self.refusals.note(self.entrance.name, None, &error.to_string());
-                    tokio::time::sleep(BREATH).await;
-                }
-                // Gone before it was accepted.
-                Some(Err(_)) => {}
-                None => return,
-            }
+            let Some(accepted) = accepted else { return };
+            self.clone().meet(accepted, &passed).await;
         }
     }
 
@@ -150,6 +145,21 @@ impl Door {
     }
 }
 
+/// The next connection of a listener. Errors do not end the listener. Cancel safe.
+async fn next_connection(listener: &str, incoming: &mut Incoming, refusals: &Refusals) -> Option<Accepted> {
+    loop {
+        match incoming.next().await? {
+            Ok(accepted) => return Some(accepted),
+            Err(error) if is_exhausted(&error) => {
+                refusals.note(listener, None, &error.to_string());
+                tokio::time::sleep(BREATH).await;
+            }
+            // Gone before it was accepted.
+            Err(_) => {}
+        }
+    }
+}
+
 /// Whether the process, rather than the connection, is the trouble: EMFILE, ENFILE, ENOMEM, ENOBUFS.
 fn is_exhausted(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM | libc::ENOBUFS))
@@ -172,5 +182,20 @@ impl Refusals {
         };
         let remote = remote.map_or_else(|| "?".to_string(), |remote| remote.to_string());
         tracing::warn!(listener, remote, why, others_since_last = unsaid, "connection refused");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn accept_backs_off_and_goes_on_when_descriptors_run_out() {
+        let errors = [libc::EMFILE, libc::ENFILE, libc::EMFILE].map(io::Error::from_raw_os_error).map(Err);
+        let connection = Ok(Accepted::new(tokio::io::duplex(1).0));
+        let mut incoming = futures::stream::iter(errors.into_iter().chain([connection])).boxed();
+        let begun = Instant::now();
+        assert!(next_connection("test", &mut incoming, &Refusals::default()).await.is_some());
+        assert!(begun.elapsed() >= BREATH * 3, "{:?}", begun.elapsed());
     }
 }

@@ -4,6 +4,7 @@ mod attacks;
 mod authority;
 mod callers;
 mod delayed;
+mod descriptors;
 mod dev;
 mod founders;
 mod geo_listener;

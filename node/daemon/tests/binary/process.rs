@@ -56,7 +56,17 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) fn start(arguments: &[&str]) -> Self {
-        let mut command = meridian();
+        Self::spawn(meridian(), arguments)
+    }
+
+    /// Starts it under a limit of open files, `SOFT:HARD`.
+    pub(crate) fn start_with_open_files(limit: &str, arguments: &[&str]) -> Self {
+        let (mut limited, inner) = (Command::new("prlimit"), meridian());
+        limited.arg(format!("--nofile={limit}")).arg(inner.get_program()).args(inner.get_args());
+        Self::spawn(limited, arguments)
+    }
+
+    fn spawn(mut command: Command, arguments: &[&str]) -> Self {
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("it starts");
         let (sender, lines) = mpsc::channel();

@@ -16,8 +16,6 @@ use super::page_cache::Cached;
 use super::record::Place;
 use crate::engine::EngineError;
 
-/// Files that are kept open for readers.
-const OPEN_MAX: usize = 128;
 const EXTENSION: &str = "journal";
 const SPARE: &str = "spare";
 
@@ -93,12 +91,14 @@ pub struct Files {
     known: RwLock<Arc<Known>>,
     spares: Arc<Spares>,
     open: Mutex<VecDeque<(u64, Arc<File>)>>,
+    open_max: usize,
     cached: Mutex<Cached>,
 }
 
 impl Files {
-    /// Those that lie in `folder`. So many bytes of what is written to them stay in the page cache.
-    pub(super) fn find(folder: &Path, page_cache_bytes: u64) -> io::Result<Files> {
+    /// Those that lie in `folder`. So many bytes of what is written to them stay in the page cache, and
+    /// `open_max` of them stay open.
+    pub(super) fn find(folder: &Path, page_cache_bytes: u64, open_max: usize) -> io::Result<Files> {
         let (mut known, spares) = (Known::new(), Arc::<Spares>::default());
         for entry in std::fs::read_dir(folder)? {
             let path = entry?.path();
@@ -109,7 +109,14 @@ impl Files {
             }
         }
         let (open, cached) = (Mutex::default(), Mutex::new(Cached::new(page_cache_bytes)));
-        Ok(Files { folder: folder.to_path_buf(), known: RwLock::new(Arc::new(known)), spares, open, cached })
+        Ok(Files {
+            folder: folder.to_path_buf(),
+            known: RwLock::new(Arc::new(known)),
+            spares,
+            open,
+            open_max,
+            cached,
+        })
     }
 
     /// Makes the file of this number, and makes its name last. It may hold something of another one.
@@ -248,7 +255,7 @@ impl Files {
         if !stored.goes.load(Ordering::Relaxed) {
             open.push_back((number, Arc::clone(&file)));
         }
-        if open.len() > OPEN_MAX {
+        if open.len() > self.open_max {
             open.pop_front();
         }
         Ok(file)

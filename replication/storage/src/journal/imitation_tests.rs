@@ -5,7 +5,8 @@ use std::os::unix::fs::FileExt;
 use super::record::BLOCK_BYTES;
 use super::*;
 
-const OPTIONS: JournalOptions = JournalOptions { file_bytes: 1024 * 1024, page_cache_bytes: 0, sync: true };
+const OPTIONS: JournalOptions =
+    JournalOptions { file_bytes: 1024 * 1024, page_cache_bytes: 0, open_files_max: 128, sync: true };
 const BLOCK: usize = BLOCK_BYTES as usize;
 
 /// The journal, and the rows that it replayed.

@@ -56,6 +56,8 @@ pub struct JournalOptions {
     pub file_bytes: u64,
     /// Bytes of what was written last that are left in the page cache. Readers further behind keep a quarter as much.
     pub page_cache_bytes: u64,
+    /// Files that are kept open for readers.
+    pub open_files_max: usize,
     /// Whether anything is synced. Only tests that must see data lost say no.
     pub sync: bool,
 }
@@ -321,7 +323,7 @@ fn find(folder: &Path, options: JournalOptions, stored: Position) -> Result<(Fil
         }
     }
     crate::directory::create(folder).map_err(io_error)?;
-    let files = Files::find(folder, options.page_cache_bytes)
+    let files = Files::find(folder, options.page_cache_bytes, options.open_files_max)
         .map_err(|error| read_error(folder.display(), &error))?;
     // A file is removed only when a later one exists.
     if files.numbers().last().copied().unwrap_or(0) < stored.file {

@@ -7,7 +7,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-const SMALL: JournalOptions = JournalOptions { file_bytes: 64 * 1024, page_cache_bytes: 0, sync: true };
+const SMALL: JournalOptions =
+    JournalOptions { file_bytes: 64 * 1024, page_cache_bytes: 0, open_files_max: 128, sync: true };
 
 /// Rows are what was written, as text; values follow from their number.
 struct Store {

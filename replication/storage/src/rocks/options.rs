@@ -19,6 +19,10 @@ pub struct RocksOptions {
     pub memtable_bytes: usize,
     /// Bytes of what was written last that are left in the page cache. Readers further behind keep a quarter as much.
     pub page_cache_bytes: usize,
+    /// Table files that RocksDB keeps open. It takes no less than 20.
+    pub open_tables_max: usize,
+    /// Journal files that are kept open for readers.
+    pub open_journal_files_max: usize,
     /// Never sync. Only for tests that must see data lost.
     pub unsafe_no_sync: bool,
 }
@@ -29,6 +33,8 @@ impl Default for RocksOptions {
             cache_bytes: 64 * MIB,
             memtable_bytes: 192 * MIB,
             page_cache_bytes: 256 * MIB,
+            open_tables_max: 512,
+            open_journal_files_max: 128,
             unsafe_no_sync: false,
         }
     }
@@ -42,6 +48,7 @@ impl RocksOptions {
         JournalOptions {
             file_bytes,
             page_cache_bytes: self.page_cache_bytes as u64,
+            open_files_max: self.open_journal_files_max,
             sync: !self.unsafe_no_sync,
         }
     }
@@ -70,7 +77,9 @@ impl RocksOptions {
         options.set_ratelimiter(200 * MIB as i64, 20_000, 10);
         options.set_compaction_readahead_size(2 * MIB);
         options.set_keep_log_file_num(4);
-        options.set_max_open_files(512);
+        options.set_max_open_files(i32::try_from(self.open_tables_max).unwrap_or(i32::MAX));
+        // Each shard of the table cache rounds its part of the bound up, so a small cache gets few shards.
+        options.set_table_cache_num_shard_bits((self.open_tables_max / 8).clamp(1, 64).ilog2() as i32);
         options.set_skip_stats_update_on_db_open(true);
         options
     }
