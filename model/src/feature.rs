@@ -107,6 +107,8 @@ macro_rules! features {
 }
 
 features! {
+    DeadLetterRedirect = 2, "dead-letter-redirect",
+        "Dead letters whose topic was deleted are sent to the subscription's current destination.";
     SaltedJournal = 2, "salted-journal",
         "Journal checksums are salted per data directory, so a message body cannot pass for a journal record.";
 }

@@ -66,7 +66,7 @@ pub const SETTLED_DELAYED_MAX: usize = 16_384;
 pub const ATTEMPTS_MAX: usize = 16_384;
 /// Dead letters of one subscription in one partition that have not arrived yet.
 pub const DEAD_LETTERS_MAX: usize = 4_096;
-/// Histories that one subscription in one partition ever sent dead letters to. Each keeps its sequence for ever.
+/// Histories that one subscription in one partition has sent dead letters to. Each keeps its sequence while it exists.
 pub const DEAD_LETTER_DESTINATIONS_MAX: usize = 64;
 /// Messages that a consumer may say that it holds when it comes back. Where whole batches travel, one batch more.
 pub const KEPT_MESSAGES_MAX: u32 = 20_000;

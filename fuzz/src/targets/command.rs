@@ -173,6 +173,7 @@ fn subscription_commands() -> impl Iterator<Item = Command> {
             parts: vec![SettlePart { id, seek_epoch: 0, owner_epoch: Some(1), settlement }],
         },
         SubscriptionCommand::Seek { stamp, id, to: StartAt::Latest },
+        SubscriptionCommand::Redirect { stamp, id, from: LogId::from_u128(1), to: LogId::from_u128(2) },
         SubscriptionCommand::SweepDelayed {
             stamp,
             batches: vec![Place { deliver_at: stamp, offset: Offset(0) }],

@@ -14,17 +14,21 @@ pub(crate) struct Letterboxes {
     pub(crate) control: Arc<ControlPlane>,
 }
 
-fn find(machine: &ControlMachine, group: GroupId, id: SubscriptionId) -> Option<LogId> {
-    let subscription = machine.subscriptions().find(|known| known.id == id)?;
+/// The history that takes new dead letters of a partition. `None`: the settings name no topic that exists.
+pub(crate) fn current_destination(
+    machine: &ControlMachine,
+    group: GroupId,
+    id: SubscriptionId,
+) -> Option<LogId> {
+    let (topic, number) = machine.group(group)?;
+    let subscription = machine.subscriptions_of(&topic.name).find(|known| known.id == id)?;
     let to = subscription.settings.letters_to(&subscription.topic)?;
     let to = machine.topic(to).filter(|topic| !topic.deleting)?;
-    let topic = machine.topic(&subscription.topic)?;
-    let number = topic.partitions.iter().position(|placement| placement.group == group)?;
-    Some(to.partitions.get(number % to.partitions.len().max(1))?.log)
+    Some(to.partitions.get(number as usize % to.partitions.len().max(1))?.log)
 }
 
 impl Letterbox for Letterboxes {
     fn destination(&self, group: GroupId, subscription: SubscriptionId) -> Option<LogId> {
-        self.control.look(|machine| find(machine, group, subscription)).flatten()
+        self.control.look(|machine| current_destination(machine, group, subscription)).flatten()
     }
 }

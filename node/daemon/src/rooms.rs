@@ -165,11 +165,11 @@ impl Rooms {
             .max_encoding_message_size(RPC_BYTES_MAX)
     }
 
-    fn dead_letters(&self, publish: &Publish, producers: &Arc<Producers>) -> DeadLetters {
-        let (publish, producers) = (publish.clone(), Arc::clone(producers));
+    fn dead_letters(&self, publish: &Publish, room: &Arc<Room>) -> DeadLetters {
+        let (publish, room) = (publish.clone(), Arc::clone(room));
         let (registry, control) = (Arc::clone(&self.registry), Arc::clone(&self.control));
         let (fenced, delays) = Default::default();
-        DeadLetters { publish, producers, registry, control, fenced, delays }
+        DeadLetters { publish, room, registry, control, fenced, delays }
     }
 
     fn standings(&self, routing: &Arc<Routing>, room: &Arc<Room>) -> Arc<Standings> {
@@ -285,7 +285,8 @@ impl Rooms {
             links: Arc::clone(&self.links),
         });
         let publish = self.publish(&routing, &producers, &forwarder);
-        let dead_letters = self.dead_letters(&publish, &producers);
+        let room = self.dispatch_room();
+        let dead_letters = self.dead_letters(&publish, &room);
         let publish = PublishServiceServer::new(publish).max_decoding_message_size(RPC_BYTES_MAX);
         let regions = self.regions(&routing, &forwarder);
         let pages = Pages::new(self.config.limits.reading_bytes);
@@ -296,7 +297,6 @@ impl Rooms {
             pages: pages.clone(),
         })
         .max_encoding_message_size(RPC_BYTES_MAX);
-        let room = self.dispatch_room();
         let subscribe = self.subscribe(&routing, &room, pages);
         let standings = self.standings(&routing, &room);
         let idle =

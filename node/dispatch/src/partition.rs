@@ -235,13 +235,7 @@ impl Partition {
     /// What others changed: an operator sought, or gave it other rules, or deleted it.
     fn look_at_subscription(&mut self, id: SubscriptionId) {
         let Some(Served {
-            state: State::Dispatching(dispatcher),
-            rules_at,
-            destination,
-            buries,
-            lag_told,
-            told_at,
-            ..
+            state: State::Dispatching(dispatcher), rules_at, buries, lag_told, told_at, ..
         }) = self.served.get_mut(&id)
         else {
             return;
@@ -265,10 +259,9 @@ impl Partition {
         if lag.is_some() {
             (*lag_told, *told_at) = (lag, Some(Instant::now()));
         }
-        let (before, to) =
-            (*destination, buries.then(|| self.room.letterbox.destination(self.group, id)).flatten());
-        if before != to {
-            *destination = to;
+        if *buries {
+            // Messages may wait for room in the outbox, which the mover frees without an event.
+            let to = self.room.letterbox.destination(self.group, id);
             self.event(id, Event::Outbox { room: glance.outbox_room, to });
         }
         if let Some(backlog) = lag {

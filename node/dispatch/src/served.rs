@@ -39,8 +39,6 @@ pub(crate) struct Served {
     pub(crate) rules_at: u64,
     /// Whether messages go to a dead-letter topic after their last attempt.
     pub(crate) buries: bool,
-    /// Where the dispatcher believes that dead letters go.
-    pub(crate) destination: Option<LogId>,
     /// The backlog that consumers were told of, and when.
     pub(crate) lag_told: Option<u64>,
     pub(crate) told_at: Option<Instant>,
@@ -57,7 +55,6 @@ impl Served {
             wake_at: None,
             rules_at: 0,
             buries: false,
-            destination: None,
             lag_told: None,
             told_at: None,
             idle_since: None,

@@ -8,7 +8,10 @@
 //! A retry topic takes them in the same way, to be delivered there after the backoff that so many attempts call for.
 
 mod delays;
+mod exhausted;
 mod letter;
+mod redirect;
+mod route;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,12 +19,12 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use meridian_commitlog::ReadError;
+use meridian_dispatch::Room;
 use meridian_machine::command::SubscriptionCommand;
-use meridian_machine::control::ControlMachine;
+use meridian_machine::partition::{PartitionReply, SettleOutcome};
 use meridian_model::batch::FLAG_NAMED_PRODUCER;
-use meridian_model::{
-    Batch, BatchBuilder, BatchError, Codec, LogId, Place, ProducerId, Region, SubscriptionId, TopicName,
-};
+use meridian_model::limits::DEAD_LETTER_DESTINATIONS_MAX;
+use meridian_model::{Batch, BatchBuilder, BatchError, Codec, LogId, Place, ProducerId, SubscriptionId};
 use meridian_proto::v1::publish_service_server::PublishService;
 use meridian_proto::v1::{ErrorReason, Failure, PublishRequest, publish_request};
 use meridian_raft::{Group, Registry};
@@ -29,13 +32,17 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::delays::{Delays, Letters};
+use self::exhausted::Unattended;
 use self::letter::Letter;
-use super::open_producer::Producers;
+use self::route::{Route, confined, route};
+use super::pinned_log::PinnedLog;
 use super::publish::Publish;
 use crate::control_plane::ControlPlane;
 
 /// How often outboxes are looked into.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How often subscriptions without consumers are searched for messages that have used up their attempts.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// Outboxes that are emptied at the same time.
 const AT_ONCE: usize = 16;
 /// Letters that are moved together.
@@ -47,7 +54,7 @@ const FENCED_MAX: usize = 100_000;
 /// Moves the dead letters of the partitions led here.
 pub(crate) struct DeadLetters {
     pub(crate) publish: Publish,
-    pub(crate) producers: Arc<Producers>,
+    pub(crate) room: Arc<Room>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) control: Arc<ControlPlane>,
     pub(crate) fenced: Mutex<BTreeSet<(ProducerId, LogId)>>,
@@ -62,6 +69,7 @@ struct Outbox {
     subscription: SubscriptionId,
     destination: LogId,
     first_sequence: u64,
+    /// The first letters. Empty for a destination that is only checked for having been deleted.
     places: Vec<Place>,
 }
 
@@ -71,87 +79,109 @@ impl Outbox {
     }
 }
 
-/// Where they come from and go to.
-struct Route {
-    source: TopicName,
-    source_partition: u32,
-    subscription: String,
-    to: TopicName,
-    to_partition: u32,
-    /// How often each letter was tried where it is from.
-    attempts: u32,
-    /// Not to be delivered before so many milliseconds from now. `None`: nobody tries it again.
-    retry_after_ms: Option<u64>,
-    /// The source is a retry topic: letters say already where they are from.
-    was_retried: bool,
-}
-
 impl DeadLetters {
     /// Moves letters for ever.
     pub(crate) async fn keep(self) {
+        let (mut unattended, mut swept_at) = (Unattended::new(), Instant::now());
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            let waiting = self.outboxes();
-            let letters: BTreeSet<Letters> = waiting.iter().map(Outbox::letters).collect();
-            self.delays.lock().keep(|known| letters.contains(known));
-            let now = Instant::now();
-            let due = waiting.into_iter().filter(|outbox| self.delays.lock().is_due(&outbox.letters(), now));
-            let outboxes = futures::stream::iter(due.collect::<Vec<_>>());
-            outboxes.for_each_concurrent(AT_ONCE, |outbox| self.try_to_empty(outbox)).await;
+            if !self.move_due().await {
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+            if swept_at.elapsed() >= SWEEP_EVERY {
+                unattended = self.sweep_exhausted(&unattended).await;
+                swept_at = Instant::now();
+            }
         }
     }
 
-    async fn try_to_empty(&self, outbox: Outbox) {
+    /// Moves the first letters of each outbox that is due. Returns whether more may be ready at once.
+    async fn move_due(&self) -> bool {
+        let waiting = self.outboxes();
+        let letters: BTreeSet<Letters> = waiting.iter().map(Outbox::letters).collect();
+        self.delays.lock().keep(|known| letters.contains(known));
+        let now = Instant::now();
+        let due = waiting.into_iter().filter(|outbox| self.delays.lock().is_due(&outbox.letters(), now));
+        let moves: Vec<_> = due.map(|outbox| self.try_to_empty(outbox)).collect();
+        let more: Vec<bool> = futures::stream::iter(moves).buffer_unordered(AT_ONCE).collect().await;
+        more.contains(&true)
+    }
+
+    /// Returns whether a full set of letters was moved, so that more may wait behind it.
+    async fn try_to_empty(&self, outbox: Outbox) -> bool {
         let letters = outbox.letters();
-        let Err(failure) = self.empty(&outbox).await else { return self.delays.lock().moved(&letters) };
+        let Err(failure) = self.empty(&outbox).await else {
+            self.delays.lock().moved(&letters);
+            return outbox.places.len() == LETTERS_MAX;
+        };
         if self.delays.lock().failed(letters, failure.retryable, Instant::now()) {
             let (group, id) = (outbox.group.id(), outbox.subscription);
             tracing::warn!(%group, subscription = %id, why = failure.message, "dead letters wait");
         }
+        false
     }
 
+    /// The destinations that letters wait for. Of a subscription at its bound on destinations also all others: a deleted
+    /// one is forgotten, which makes room.
     fn outboxes(&self) -> Vec<Outbox> {
-        let led = self.registry.all().into_iter().filter(|group| group.is_leader());
-        let of = |group: Arc<Group>| {
-            let found = group.view().partition(|machine| {
-                let letters = machine.subscriptions().flat_map(|sub| {
-                    sub.outbox().filter_map(move |(destination, letters)| {
-                        let (first, _) = letters.letters.first_key_value()?;
-                        let places = letters.letters.values().take(LETTERS_MAX).copied().collect();
-                        Some((sub.id(), destination, *first, places))
-                    })
-                });
-                (machine.log(), letters.collect::<Vec<(_, _, _, Vec<Place>)>>())
+        let mut outboxes = Vec::new();
+        for group in self.registry.all().into_iter().filter(|group| group.is_leader()) {
+            group.view().partition(|machine| {
+                for view in machine.subscriptions() {
+                    let is_at_bound = view.outbox().count() >= DEAD_LETTER_DESTINATIONS_MAX;
+                    let listed = view.outbox().filter(|(_, to)| is_at_bound || !to.letters.is_empty());
+                    outboxes.extend(listed.map(|(destination, to)| Outbox {
+                        group: Arc::clone(&group),
+                        log: machine.log(),
+                        subscription: view.id(),
+                        destination,
+                        first_sequence: to.letters.keys().next().copied().unwrap_or(to.next_sequence),
+                        places: to.letters.values().take(LETTERS_MAX).copied().collect(),
+                    }));
+                }
             });
-            let (log, found) = found.unwrap_or_default();
-            found.into_iter().map(move |(subscription, destination, first, places)| {
-                let group = Arc::clone(&group);
-                Outbox { group, log, subscription, destination, first_sequence: first, places }
-            })
-        };
-        led.flat_map(of).collect()
+        }
+        outboxes
     }
 
     async fn empty(&self, outbox: &Outbox) -> Result<(), Failure> {
-        let found = self.control.look(|machine| route(machine, outbox)).flatten();
-        let gone = || {
-            let why = "the topic for dead letters is gone, and they wait for one of the same history";
-            Failure::new(ErrorReason::NotFound, why)
+        let Some(route) = self.control.look(|machine| route(machine, outbox)).flatten() else {
+            return self.redirect(outbox).await;
         };
-        let route = found.ok_or_else(gone)?;
-        let producer = producer(outbox);
-        self.fence(&route, producer, outbox.destination).await?;
-        let batch = self.batch(outbox, &route, producer).await?;
-        let letters = u64::from(batch.header().count);
-        let through = match self.send(&route, batch).await {
-            Ok(()) => outbox.first_sequence + letters,
-            Err(failure) => self.arrived(&failure, outbox, producer).ok_or(failure)?,
+        if outbox.places.is_empty() {
+            return Ok(());
+        }
+        self.fence(&route, producer(outbox), outbox.destination).await?;
+        // Letters that cannot share a batch take several. What arrived before one of them fails is recorded.
+        let (mut next, mut sent) = (outbox.first_sequence, Ok(()));
+        while sent.is_ok() && next < outbox.first_sequence + outbox.places.len() as u64 {
+            sent = self.send_from(outbox, &route, next).await.map(|behind| next = behind);
+        }
+        if next > outbox.first_sequence {
+            let (stamp, id, destination) = (outbox.group.stamp(), outbox.subscription, outbox.destination);
+            let moved = SubscriptionCommand::Moved { stamp, id, destination, through_sequence: next - 1 };
+            propose(&outbox.group, moved).await?;
+        }
+        sent
+    }
+
+    /// Publishes one batch that begins at `sequence`. Returns the sequence below which all letters have arrived.
+    async fn send_from(&self, outbox: &Outbox, route: &Route, sequence: u64) -> Result<u64, Failure> {
+        let batch = self.batch(outbox, route, sequence).await?;
+        let behind = batch.header().next_sequence();
+        let Err(failure) = self.send(route, outbox.destination, batch).await else { return Ok(behind) };
+        // A refusal may say that these letters arrived before, in other batches.
+        let arrived = match failure.reason() {
+            ErrorReason::PartialOverlap | ErrorReason::SequenceGap => {
+                failure.metadata.get("expected").and_then(|expected| expected.parse::<u64>().ok())
+            }
+            ErrorReason::DuplicateBeyondWindow => Some(behind),
+            ErrorReason::UnknownProducer => {
+                self.fenced.lock().remove(&(producer(outbox), outbox.destination));
+                None
+            }
+            _ => None,
         };
-        let (id, destination) = (outbox.subscription, outbox.destination);
-        let stamp = outbox.group.stamp();
-        let moved = SubscriptionCommand::Moved { stamp, id, destination, through_sequence: through - 1 };
-        let moved = outbox.group.propose_subscription(moved, MOVED_MAX).await;
-        moved.map(drop).map_err(|error| Failure::new(ErrorReason::Unavailable, error.to_string()))
+        arrived.filter(|arrived| *arrived > sequence).ok_or(failure)
     }
 
     /// Makes the producer known at the destination. Repeated, it changes nothing.
@@ -159,7 +189,7 @@ impl DeadLetters {
         if self.fenced.lock().contains(&(producer, destination)) {
             return Ok(());
         }
-        self.producers.fence(&route.to, route.to_partition, producer, EPOCH).await?;
+        self.publish.producers.fence(&route.to, route.to_partition, producer, EPOCH).await?;
         let mut fenced = self.fenced.lock();
         if fenced.len() >= FENCED_MAX {
             fenced.clear();
@@ -168,10 +198,10 @@ impl DeadLetters {
         Ok(())
     }
 
-    /// The first letters as one batch: as many as fit, and may be in the same regions.
-    async fn batch(&self, outbox: &Outbox, route: &Route, producer: ProducerId) -> Result<Batch, Failure> {
+    /// The letters from `sequence` on as one batch: as many as fit, and may be in the same regions.
+    async fn batch(&self, outbox: &Outbox, route: &Route, sequence: u64) -> Result<Batch, Failure> {
         let now = self.control.clocks().now();
-        let mut letters = outbox.places.iter();
+        let mut letters = outbox.places.iter().skip((sequence - outbox.first_sequence) as usize);
         let first = letters.next().ok_or_else(|| unpacked(&BatchError::Empty))?;
         let first = Letter::read(outbox, route, *first).await.map_err(|error| unreadable(&error))?;
         let regions = self.control.look(|machine| confined(machine, &route.to, &first.regions));
@@ -179,7 +209,7 @@ impl DeadLetters {
             Failure::new(ErrorReason::Unavailable, "this node does not know the cluster yet")
         })?;
         let begin = |first: &Letter| {
-            let builder = BatchBuilder::new(Codec::Lz4).producer(producer, EPOCH, outbox.first_sequence);
+            let builder = BatchBuilder::new(Codec::Lz4).producer(producer(outbox), EPOCH, sequence);
             let builder = builder.flags(FLAG_NAMED_PRODUCER).published_at(now).regions(&regions);
             let mut builder = match route.retry_after_ms {
                 Some(after_ms) => builder.deliver_at(now.plus_ms(after_ms)),
@@ -206,7 +236,7 @@ impl DeadLetters {
         .map_err(|error| unpacked(&error))
     }
 
-    async fn send(&self, route: &Route, batch: Batch) -> Result<(), Failure> {
+    async fn send(&self, route: &Route, destination: LogId, batch: Batch) -> Result<(), Failure> {
         let request = PublishRequest {
             topic: route.to.resource(),
             partition: Some(route.to_partition),
@@ -214,25 +244,24 @@ impl DeadLetters {
             opened_at_ms: self.control.clocks().now().0,
             accept_redirect: false,
         };
-        let sent = self.publish.publish(tonic::Request::new(request)).await;
+        let sent =
+            self.publish.publish(PinnedLog(Some(destination)).attach(tonic::Request::new(request))).await;
         sent.map(drop).map_err(|status| Failure::from_status(&status))
     }
+}
 
-    /// What a refusal says about letters that arrived before, in other batches than these: the sequence behind them.
-    fn arrived(&self, failure: &Failure, outbox: &Outbox, producer: ProducerId) -> Option<u64> {
-        match failure.reason() {
-            ErrorReason::PartialOverlap | ErrorReason::SequenceGap => {
-                let expected: u64 = failure.metadata.get("expected")?.parse().ok()?;
-                (expected > outbox.first_sequence).then_some(expected)
-            }
-            ErrorReason::DuplicateBeyondWindow => Some(outbox.first_sequence + outbox.places.len() as u64),
-            ErrorReason::UnknownProducer => {
-                self.fenced.lock().remove(&(producer, outbox.destination));
-                None
-            }
-            _ => None,
-        }
-    }
+/// Commits a command in the source partition. A refusal is a failure.
+async fn propose(group: &Group, command: SubscriptionCommand) -> Result<(), Failure> {
+    let why = match group.propose_subscription(command, MOVED_MAX).await {
+        Ok(PartitionReply::SubscriptionRefused(refusal)) => refusal.to_string(),
+        Ok(PartitionReply::Settled(outcomes)) => match outcomes.first() {
+            Some(SettleOutcome::Refused(refusal)) => refusal.to_string(),
+            _ => return Ok(()),
+        },
+        Ok(_) => return Ok(()),
+        Err(error) => error.to_string(),
+    };
+    Err(Failure::new(ErrorReason::Unavailable, why))
 }
 
 /// The only epoch of these producers: whoever leads the source moves its letters, and the destination orders them.
@@ -245,49 +274,6 @@ fn producer(outbox: &Outbox) -> ProducerId {
         *byte ^= of;
     }
     ProducerId(id)
-}
-
-fn route(machine: &ControlMachine, outbox: &Outbox) -> Option<Route> {
-    let (topic, source_partition) = machine.group(outbox.group.id())?;
-    let subscription = machine.subscriptions_of(&topic.name).find(|known| known.id == outbox.subscription)?;
-    let settings = &subscription.settings;
-    // Letters that were on their way to the other one when the settings changed still go there.
-    let places = [settings.letters_to(&topic.name), settings.retry.as_ref(), settings.dead_letter.as_ref()];
-    let (to, to_partition) = places.into_iter().flatten().find_map(|to| {
-        let to = machine.topic(to).filter(|topic| !topic.deleting)?;
-        let found = to.partitions.iter().position(|placement| placement.log == outbox.destination)?;
-        Some((to, found))
-    })?;
-    let attempts = settings.rules.attempts_max.unwrap_or(1);
-    let is_retry = settings.retry.as_ref() == Some(&to.name);
-    let delay_ms = settings.rules.backoff.after(attempts).min(machine.delivery(&to.name).delay_ms_max());
-    Some(Route {
-        source: topic.name.clone(),
-        source_partition,
-        subscription: subscription.name.clone(),
-        to: to.name.clone(),
-        to_partition: to_partition as u32,
-        attempts,
-        retry_after_ms: is_retry.then_some(delay_ms),
-        was_retried: settings.retry.as_ref() == Some(&topic.name),
-    })
-}
-
-/// Where letters may be whose batches name these regions: in those of them that get what is published to a topic, or in this
-/// one alone. None named: wherever that topic's messages go.
-fn confined(machine: &ControlMachine, to: &TopicName, named: &[String]) -> Vec<Region> {
-    if named.is_empty() {
-        return Vec::new();
-    }
-    let (tenant, namespace) = (to.tenant(), to.namespace());
-    let all = machine.namespace_regions(tenant, namespace).map(|said| &said.regions);
-    let gets = |region: &Region| all.is_some_and(|all| all.contains(region));
-    let mut both: Vec<String> = named.to_vec();
-    both.retain(|name| Region::parse(name).as_ref().is_some_and(gets));
-    match both.is_empty() || machine.check_named(tenant, namespace, &both).is_err() {
-        true => machine.region().cloned().into_iter().collect(),
-        false => both.iter().filter_map(|name| Region::parse(name)).collect(),
-    }
 }
 
 fn unreadable(error: &ReadError) -> Failure {

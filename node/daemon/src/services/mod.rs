@@ -10,6 +10,7 @@ mod idle;
 mod metadata;
 mod open_producer;
 mod peer;
+mod pinned_log;
 mod publish;
 mod pulling;
 mod read;

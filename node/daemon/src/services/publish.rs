@@ -26,6 +26,7 @@ use super::forward::{
     of_publish_at, refusal,
 };
 use super::open_producer::Producers;
+use super::pinned_log::PinnedLog;
 use crate::intake::Held;
 use crate::routes::Routing;
 
@@ -104,6 +105,7 @@ impl PublishService for Publish {
         let may_forward = !is_forwarded(&request) && !request.get_ref().accept_redirect;
         // The bytes count until the batch is admitted or answered.
         let held = request.extensions().get::<Held>().cloned();
+        let pinned = PinnedLog::of(&request);
         let mut request = request.into_inner();
         let topic = topic_name(&request.topic)?;
         hear_of(&self.routing, &topic, request.partition.unwrap_or(0)).await?;
@@ -116,6 +118,7 @@ impl PublishService for Publish {
             None => return Err(Failure::invalid("payload", "neither a batch nor messages").into()),
         };
         let opened_at = self.token(request.opened_at_ms);
+        pinned.check(&self.routing, &topic, partition)?;
         let outcome = self.publisher.publish(&topic, partition, batch.clone(), opened_at).await;
         let published = match outcome {
             Ok(outcome) => {
@@ -130,7 +133,8 @@ impl PublishService for Publish {
                 request.payload = Some(publish_request::Payload::Batch(batch));
                 request.partition = Some(partition);
                 let publish = async |node| {
-                    let answer = self.forwarder.publish(node)?.publish(forwarded(request.clone())).await;
+                    let request = pinned.attach(forwarded(request.clone()));
+                    let answer = self.forwarder.publish(node)?.publish(request).await;
                     answer.map_err(|status| of_publish_at(node, status))
                 };
                 following(&self.routing, (group, node), publish).await

@@ -14,6 +14,7 @@ use meridian_daemon::authentication::Anonymous;
 use meridian_daemon::comparison::Comparison;
 use meridian_daemon::listen::TcpListen;
 use meridian_daemon::{Node, NodeParts};
+use meridian_model::feature::FeatureLevel;
 use meridian_model::{GroupId, Incarnation};
 use meridian_raft::network::TcpDial;
 use meridian_raft::{Group, Registry};
@@ -58,6 +59,8 @@ pub(crate) struct Settings {
     pub(crate) watched_folder: Option<PathBuf>,
     /// The nodes of `cluster.nodes`, where they are not all three.
     pub(crate) seeds: Option<&'static [u64]>,
+    /// The feature level that the cluster starts at, where it is not the latest.
+    pub(crate) feature_level: Option<u32>,
 }
 
 struct Seat {
@@ -183,7 +186,7 @@ impl Region {
             cluster: ClusterConfig {
                 name: "region".into(),
                 nodes: self.settings.seeds.unwrap_or(&NODES).iter().copied().map(founder).collect(),
-                initial_feature_level: None,
+                initial_feature_level: self.settings.feature_level.map(FeatureLevel),
             },
             listen: ListenConfig {
                 client: address(node, client),

@@ -99,7 +99,7 @@ impl Partition {
         self.epoch = self.epoch.max(standing.dispatch_epoch);
         let dispatcher = Dispatcher::new(standing, log, bounds, now, awaits);
         served.state = State::Dispatching(Box::new(dispatcher));
-        (served.rules_at, served.destination, served.buries) = (rules_at, to, buries);
+        (served.rules_at, served.buries) = (rules_at, buries);
         self.event(id, Event::Outbox { room, to });
         waiting.into_iter().for_each(|arrival| self.arrived(arrival));
     }

@@ -10,7 +10,9 @@ use super::ingest;
 use super::origin::{KIND_CLOSE_ORIGIN, KIND_INGEST, KIND_SET_REGIONS};
 use super::relocate::{self, KIND_RELOCATE, RelocateItem};
 use super::sharing::{KIND_JOIN_ACKS, KIND_SET_SHARED};
-use super::subscription_codec::{KIND_EXPIRE, KIND_SET_SUBSCRIPTION, KIND_TRIM_BACKLOG, KIND_TRIM_FLEETING};
+use super::subscription_codec::{
+    KIND_EXPIRE, KIND_REDIRECT, KIND_SET_SUBSCRIPTION, KIND_TRIM_BACKLOG, KIND_TRIM_FLEETING,
+};
 use super::{
     CommandError, OriginCommand, PREFIX_BYTES, SharingCommand, SubscriptionCommand, partition_prefix,
 };
@@ -251,7 +253,7 @@ impl PartitionCommand {
             },
             KIND_SEAL => PartitionCommand::Seal { stamp, control_index: reader.u64()? },
             KIND_RENEW => PartitionCommand::Renew { stamp, log: LogId(reader.array()?) },
-            KIND_SET_SUBSCRIPTION..=KIND_TRIM_BACKLOG | KIND_TRIM_FLEETING | KIND_EXPIRE => {
+            KIND_SET_SUBSCRIPTION..=KIND_TRIM_BACKLOG | KIND_TRIM_FLEETING | KIND_EXPIRE | KIND_REDIRECT => {
                 PartitionCommand::Subscription(SubscriptionCommand::decode(kind, stamp, &mut reader)?)
             }
             KIND_SET_REGIONS..=KIND_CLOSE_ORIGIN => {

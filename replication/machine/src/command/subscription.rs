@@ -77,6 +77,18 @@ pub enum SubscriptionCommand {
         /// Those up to and with this sequence.
         through_sequence: u64,
     },
+    /// A destination of dead letters no longer exists: its letters are queued for another one, and it is forgotten.
+    /// Proposed only at feature level 2 or higher.
+    Redirect {
+        /// The leader's stamp.
+        stamp: UnixMs,
+        /// The subscription.
+        id: SubscriptionId,
+        /// The history of the deleted partition.
+        from: LogId,
+        /// The history that takes its letters.
+        to: LogId,
+    },
     /// Rows of delayed batches below the log's start are removed. Any other batch named is left alone.
     SweepDelayed {
         /// The leader's stamp.
@@ -155,6 +167,7 @@ impl SubscriptionCommand {
             | Self::Expire { stamp, .. }
             | Self::Seek { stamp, .. }
             | Self::Moved { stamp, .. }
+            | Self::Redirect { stamp, .. }
             | Self::SweepDelayed { stamp, .. }
             | Self::TrimBacklog { stamp, .. } => *stamp,
         }

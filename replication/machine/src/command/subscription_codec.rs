@@ -19,6 +19,7 @@ pub(super) const KIND_TRIM_BACKLOG: u8 = 14;
 /// A trim for which some subscriptions are not durable. Where all are, it is written as before there were such.
 pub(super) const KIND_TRIM_FLEETING: u8 = 16;
 pub(super) const KIND_EXPIRE: u8 = 18;
+pub(super) const KIND_REDIRECT: u8 = 19;
 
 impl SubscriptionCommand {
     fn kind(&self) -> u8 {
@@ -31,6 +32,7 @@ impl SubscriptionCommand {
             Self::Expire { .. } => KIND_EXPIRE,
             Self::Seek { .. } => KIND_SEEK,
             Self::Moved { .. } => KIND_MOVED,
+            Self::Redirect { .. } => KIND_REDIRECT,
             Self::SweepDelayed { .. } => KIND_SWEEP_DELAYED,
             Self::TrimBacklog { fleeting, .. } if fleeting.is_empty() => KIND_TRIM_BACKLOG,
             Self::TrimBacklog { .. } => KIND_TRIM_FLEETING,
@@ -69,6 +71,11 @@ impl SubscriptionCommand {
                 put_u64(&mut out, id.0);
                 out.extend_from_slice(&destination.0);
                 put_u64(&mut out, *through_sequence);
+            }
+            Self::Redirect { id, from, to, .. } => {
+                put_u64(&mut out, id.0);
+                out.extend_from_slice(&from.0);
+                out.extend_from_slice(&to.0);
             }
             Self::SweepDelayed { batches, .. } => put_list(&mut out, batches, put_place),
             Self::TrimBacklog {
@@ -125,6 +132,12 @@ impl SubscriptionCommand {
                 id: SubscriptionId(reader.u64()?),
                 destination: LogId(reader.array()?),
                 through_sequence: reader.u64()?,
+            },
+            KIND_REDIRECT => Self::Redirect {
+                stamp,
+                id: SubscriptionId(reader.u64()?),
+                from: LogId(reader.array()?),
+                to: LogId(reader.array()?),
             },
             KIND_SWEEP_DELAYED => {
                 Self::SweepDelayed { stamp, batches: reader.list(PLACE_BYTES, read_place)? }

@@ -180,6 +180,18 @@ fn the_entries_of_subscriptions_are_pinned() {
 }
 
 #[test]
+fn redirect_entry_is_pinned() {
+    let (from, to) = (LogId([8; 16]), LogId([9; 16]));
+    let command =
+        Command::from(SubscriptionCommand::Redirect { stamp: UnixMs(5), id: SubscriptionId(3), from, to });
+    let entry = command.encode();
+    let fields: [&[u8]; 5] =
+        [&[FORMAT_VERSION, 0, 19], &5u64.to_le_bytes(), &3u64.to_le_bytes(), &from.0, &to.0];
+    assert_eq!(entry[..], fields.concat());
+    assert_eq!(Command::decode(entry), Ok(command));
+}
+
+#[test]
 fn a_trim_that_some_subscriptions_do_not_hold_has_a_kind_of_its_own() {
     let trim = |fleeting| {
         Command::from(SubscriptionCommand::TrimBacklog {

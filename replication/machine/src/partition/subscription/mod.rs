@@ -21,7 +21,7 @@ mod view;
 
 use std::collections::BTreeMap;
 
-use meridian_model::SubscriptionId;
+use meridian_model::{LogId, SubscriptionId};
 use serde::{Deserialize, Serialize};
 
 pub use self::delayed_log::DelayedBatch;
@@ -108,6 +108,20 @@ impl Subscriptions {
         }
     }
 
+    /// Queues the dead letters for a deleted destination for another one.
+    fn redirect(
+        &mut self,
+        id: SubscriptionId,
+        from: LogId,
+        to: LogId,
+    ) -> Result<PartitionReply, SubscriptionRefusal> {
+        let sub = self.rows.get_mut(&id).ok_or(SubscriptionRefusal::Unknown)?;
+        let left = sub.outbox.redirect(id, from, to, &mut self.journal)?;
+        // The subscription's row counts its destinations.
+        self.write(id);
+        Ok(PartitionReply::DeadLettersMoved { left })
+    }
+
     /// Whether there is such a subscription.
     pub(super) fn is_known(&self, id: SubscriptionId) -> bool {
         self.rows.contains_key(&id)
@@ -161,6 +175,9 @@ impl PartitionMachine {
                     sub.outbox.moved(*id, *destination, *through_sequence, &mut subs.journal)
                 });
                 left.map(|left| PartitionReply::DeadLettersMoved { left })
+            }
+            SubscriptionCommand::Redirect { id, from, to, .. } => {
+                self.subscriptions.redirect(*id, *from, *to)
             }
             SubscriptionCommand::SweepDelayed { batches, .. } => Ok(self.sweep_delayed(batches, effects)),
             SubscriptionCommand::TrimBacklog {

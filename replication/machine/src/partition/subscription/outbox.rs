@@ -1,6 +1,7 @@
 //! Dead letters on their way: for each destination in a dense order, from 0, for as long as they go under one name (SUB-6).
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use meridian_model::{LogId, Place, SubscriptionId};
 
@@ -17,8 +18,8 @@ pub struct Destination {
     pub letters: BTreeMap<u64, Place>,
 }
 
-/// Every dead letter of a subscription that has not arrived. A destination is never forgotten: its sequence must go
-/// on where it was, or the destination would take a new letter for an old one.
+/// Every dead letter of a subscription that has not arrived. A destination that exists is never forgotten: its
+/// sequence must go on where it was, or the destination would take a new letter for an old one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Outbox {
     pub(super) destinations: BTreeMap<LogId, Destination>,
@@ -66,6 +67,30 @@ impl Outbox {
         }
         journal.update(Table::Destination, keys::destination(id, to), destination.row());
         Ok(destination.letters.len() as u64)
+    }
+
+    /// Queues the letters for `from` behind those for `to`, and forgets `from`. Afterwards `to` is a known destination,
+    /// also if no letter waits for it. Returns how many do.
+    pub(super) fn redirect(
+        &mut self,
+        id: SubscriptionId,
+        from: LogId,
+        to: LogId,
+        journal: &mut Journal,
+    ) -> Result<u64, SubscriptionRefusal> {
+        let deleted = if from == to { None } else { self.destinations.remove(&from) };
+        let deleted = deleted.ok_or(SubscriptionRefusal::NeverSent)?;
+        journal.delete(Table::Destination, keys::destination(id, from));
+        self.letters -= deleted.letters.len();
+        if let Entry::Vacant(unknown) = self.destinations.entry(to) {
+            let row = unknown.insert(Destination::default()).row();
+            journal.insert(Table::Destination, keys::destination(id, to), row);
+        }
+        for (sequence, place) in deleted.letters {
+            journal.delete(Table::DeadLetter, keys::letter(id, from, sequence));
+            self.send(id, to, place, journal);
+        }
+        Ok(self.destinations.get(&to).map_or(0, |destination| destination.letters.len() as u64))
     }
 
     /// Letters go under another name from now on, and are counted from 0 again.

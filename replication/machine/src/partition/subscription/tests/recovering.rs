@@ -47,3 +47,21 @@ fn dead_letters_are_counted_anew_under_the_name_of_the_new_log() {
     assert_eq!(partition.apply(moved(3)), never, "what was said of the old log");
     assert_eq!(partition.apply(moved(2)), PartitionReply::DeadLettersMoved { left: 0 });
 }
+
+#[test]
+fn redirect_queues_waiting_letters_for_the_new_destination_once() {
+    let rules = SubscriptionRules { attempts_max: Some(1), ..SubscriptionRules::default() };
+    let mut partition = Partition::subscribed(rules);
+    (0..3).for_each(|_| partition.send(1, 0));
+    bury(&mut partition, 0..3);
+    let (stamp, id, to) = (NOW, ORDERS, LogId::from_u128(77));
+    partition.apply(SubscriptionCommand::Moved { stamp, id, destination: ELSEWHERE, through_sequence: 0 });
+
+    let redirect = SubscriptionCommand::Redirect { stamp, id, from: ELSEWHERE, to };
+    assert_eq!(partition.apply(redirect.clone()), PartitionReply::DeadLettersMoved { left: 2 });
+    let never = PartitionReply::SubscriptionRefused(SubscriptionRefusal::NeverSent);
+    assert_eq!(partition.apply(redirect), never, "the deleted destination is forgotten");
+    assert_eq!(on_their_way(&partition), [(0, 1), (1, 2)]);
+    let view = partition.machine.subscription(ORDERS).expect("it is there");
+    assert_eq!(view.outbox().map(|(destination, _)| destination).collect::<Vec<_>>(), [to]);
+}

@@ -223,6 +223,10 @@ impl Model {
                 let left = sub.moved(*destination, *through_sequence, met)?;
                 Ok(PartitionReply::DeadLettersMoved { left })
             }
+            SubscriptionCommand::Redirect { id, from, to, .. } => {
+                let sub = self.subs.get_mut(&id.0).ok_or_else(|| unknown(met))?;
+                sub.redirect(*from, *to).map(|left| PartitionReply::DeadLettersMoved { left })
+            }
             SubscriptionCommand::SweepDelayed { batches, .. } => Ok(self.sweep(batches, met)),
             SubscriptionCommand::TrimBacklog {
                 before,

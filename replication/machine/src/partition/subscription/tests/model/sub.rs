@@ -193,6 +193,16 @@ impl Sub {
         Ok(sent.len() as u64 - *arrived)
     }
 
+    pub(super) fn redirect(&mut self, from: LogId, to: LogId) -> Result<u64, SubscriptionRefusal> {
+        if from == to || !self.sent.contains_key(&from) {
+            return Err(SubscriptionRefusal::NeverSent);
+        }
+        let (letters, arrived) = self.sent.remove(&from).unwrap_or_default();
+        let (sent, arrived_there) = self.sent.entry(to).or_default();
+        sent.extend_from_slice(&letters[arrived as usize..]);
+        Ok(sent.len() as u64 - *arrived_there)
+    }
+
     /// Dead letters that have not arrived: where each goes, its sequence, and its place.
     pub(in super::super) fn letters(&self) -> impl Iterator<Item = (LogId, u64, At)> {
         self.sent.iter().flat_map(|(to, (sent, arrived))| {

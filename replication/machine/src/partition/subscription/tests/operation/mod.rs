@@ -272,6 +272,9 @@ fn moved(stamp: UnixMs, dice: &mut Dice<'_>, model: &Model) -> SubscriptionComma
         }
         _ => (destination(dice), dice.below(3)),
     };
+    if dice.below(12) == 11 {
+        return SubscriptionCommand::Redirect { stamp, id, from: destination, to: self::destination(dice) };
+    }
     SubscriptionCommand::Moved { stamp, id, destination, through_sequence }
 }
 

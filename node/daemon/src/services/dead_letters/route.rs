@@ -1,0 +1,76 @@
+//! Resolves the destination of an outbox to a topic and a partition.
+
+use meridian_machine::control::{ControlMachine, Subscription};
+use meridian_model::{Region, TopicName};
+
+use super::Outbox;
+
+/// Where they come from and go to.
+pub(super) struct Route {
+    pub(super) source: TopicName,
+    pub(super) source_partition: u32,
+    pub(super) subscription: String,
+    pub(super) to: TopicName,
+    pub(super) to_partition: u32,
+    /// How often each letter was tried where it is from.
+    pub(super) attempts: u32,
+    /// Not to be delivered before so many milliseconds from now. `None`: nobody tries it again.
+    pub(super) retry_after_ms: Option<u64>,
+    /// The source is a retry topic: letters say already where they are from.
+    pub(super) was_retried: bool,
+}
+
+/// Letters go to the history that they were queued for as long as it exists, whatever the settings name by now: some of
+/// them may have arrived there, and only that partition can tell which. `None`: it does not exist.
+pub(super) fn route(machine: &ControlMachine, outbox: &Outbox) -> Option<Route> {
+    let (topic, source_partition) = machine.group(outbox.group.id())?;
+    let subscription = machine.subscriptions_of(&topic.name).find(|known| known.id == outbox.subscription)?;
+    let settings = &subscription.settings;
+    // The topic that the settings name comes first, which mostly saves the scan.
+    let named = settings.letters_to(&topic.name).and_then(|to| machine.topic(to));
+    let (to, to_partition) = named.into_iter().chain(machine.topics()).find_map(|to| {
+        let found = to.partitions.iter().position(|placement| placement.log == outbox.destination)?;
+        (!to.deleting).then_some((to, found))
+    })?;
+    let attempts = settings.rules.attempts_max.unwrap_or(1);
+    let delay_ms = settings.rules.backoff.after(attempts).min(machine.delivery(&to.name).delay_ms_max());
+    Some(Route {
+        source: topic.name.clone(),
+        source_partition,
+        subscription: subscription.name.clone(),
+        to: to.name.clone(),
+        to_partition: to_partition as u32,
+        attempts,
+        retry_after_ms: is_retry_topic(machine, subscription, &to.name).then_some(delay_ms),
+        was_retried: settings.retry.as_ref() == Some(&topic.name),
+    })
+}
+
+/// An outbox does not record the role of its destination. A topic that the settings no longer name counts as a retry
+/// topic if it has what one needs: a subscription of the same name that limits attempts.
+fn is_retry_topic(machine: &ControlMachine, subscription: &Subscription, to: &TopicName) -> bool {
+    let settings = &subscription.settings;
+    if settings.retry.as_ref() == Some(to) {
+        return true;
+    }
+    let there = machine.subscription(to, &subscription.name);
+    settings.dead_letter.as_ref() != Some(to)
+        && there.is_some_and(|there| there.settings.rules.attempts_max.is_some())
+}
+
+/// Where letters may be whose batches name these regions: in those of them that get what is published to a topic, or in this
+/// one alone. None named: wherever that topic's messages go.
+pub(super) fn confined(machine: &ControlMachine, to: &TopicName, named: &[String]) -> Vec<Region> {
+    if named.is_empty() {
+        return Vec::new();
+    }
+    let (tenant, namespace) = (to.tenant(), to.namespace());
+    let all = machine.namespace_regions(tenant, namespace).map(|said| &said.regions);
+    let gets = |region: &Region| all.is_some_and(|all| all.contains(region));
+    let mut both: Vec<String> = named.to_vec();
+    both.retain(|name| Region::parse(name).as_ref().is_some_and(gets));
+    match both.is_empty() || machine.check_named(tenant, namespace, &both).is_err() {
+        true => machine.region().cloned().into_iter().collect(),
+        false => both.iter().filter_map(|name| Region::parse(name)).collect(),
+    }
+}
