@@ -6,6 +6,7 @@
 //! is never forgotten.
 //!
 //! A retry topic takes them in the same way, to be delivered there after the backoff that so many attempts call for.
+//! There they keep their expiry.
 
 mod delays;
 mod exhausted;
@@ -198,7 +199,7 @@ impl DeadLetters {
         Ok(())
     }
 
-    /// The letters from `sequence` on as one batch: as many as fit, and may be in the same regions.
+    /// The letters from `sequence` on as one batch: as many as fit and have the same regions and times.
     async fn batch(&self, outbox: &Outbox, route: &Route, sequence: u64) -> Result<Batch, Failure> {
         let now = self.control.clocks().now();
         let mut letters = outbox.places.iter().skip((sequence - outbox.first_sequence) as usize);
@@ -208,13 +209,11 @@ impl DeadLetters {
         let regions = regions.ok_or_else(|| {
             Failure::new(ErrorReason::Unavailable, "this node does not know the cluster yet")
         })?;
+        let times = first.times(route, now);
         let begin = |first: &Letter| {
             let builder = BatchBuilder::new(Codec::Lz4).producer(producer(outbox), EPOCH, sequence);
             let builder = builder.flags(FLAG_NAMED_PRODUCER).published_at(now).regions(&regions);
-            let mut builder = match route.retry_after_ms {
-                Some(after_ms) => builder.deliver_at(now.plus_ms(after_ms)),
-                None => builder,
-            };
+            let mut builder = builder.deliver_at(times.deliver_at).expire_at(times.expire_at);
             builder.push(&first.message);
             builder
         };
@@ -222,7 +221,8 @@ impl DeadLetters {
         for place in letters {
             // One that cannot be read now keeps none that comes before it.
             let Ok(letter) = Letter::read(outbox, route, *place).await else { break };
-            if letter.regions != first.regions || !builder.fits(&letter.message) {
+            let is_alike = letter.regions == first.regions && letter.times(route, now) == times;
+            if !is_alike || !builder.fits(&letter.message) {
                 break;
             }
             builder.push(&letter.message);

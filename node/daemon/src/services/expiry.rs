@@ -114,10 +114,12 @@ impl Seen {
         let batch = Batch::trust(stored.bytes).ok()?;
         let head = batch.header();
         let said = Times { deliver_at: head.deliver_at, expire_at: head.expire_at };
+        let expire_at = delivery.expire_at(said, appended_at);
         Some(Self {
             range: OffsetRange::new(base, base.plus(u64::from(head.count))),
             due: (head.deliver_at > appended_at).then_some(head.deliver_at),
-            expire_at: delivery.expire_at(said, appended_at),
+            // A retried message may expire before it is due, and the partition settles none before that.
+            expire_at: if expire_at == UnixMs(0) { expire_at } else { expire_at.max(head.deliver_at) },
         })
     }
 
@@ -239,6 +241,12 @@ mod tests {
         let bytes = builder.build().expect("a batch").into_bytes();
         let stored = StoredBatch { base: Offset(4), count: 1, appended_at: UnixMs(100), bytes };
         Seen::of(stored, &delivery).expect("sound")
+    }
+
+    #[test]
+    fn message_that_expires_before_it_is_due_is_settled_when_it_is_due() {
+        let retried = seen(300, 200, DeliveryPolicy::default());
+        assert!(!retried.has_expired(UnixMs(250)) && retried.has_expired(UnixMs(301)));
     }
 
     #[test]

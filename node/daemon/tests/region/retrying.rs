@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use meridian_sdk::admin::SubscriptionSettings;
 use meridian_sdk::consumer::{Delivery, Kind, RedeliveryBackoff};
-use meridian_sdk::{Consumer, Item, Message, Start};
+use meridian_sdk::{Backoff, Consumer, DeliveryPolicy, Item, Message, Start, UnixMs};
 
 use crate::cluster::Region;
 use crate::patience::PATIENCE;
+use crate::queue::{self, NAME};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -70,5 +72,47 @@ async fn what_fails_comes_again_from_the_retry_topic_and_dies_when_it_fails_ther
     let whence =
         (said("meridian.dead.attempts"), said("meridian.dead.offset"), said("meridian.dead.subscription"));
     assert_eq!(whence, ("4".into(), "0".into(), "s".into()));
+    consumer.close().await;
+}
+
+/// SUB-6: an expired message never comes, from whichever topic.
+#[tokio::test(flavor = "multi_thread")]
+async fn retry_topic_keeps_the_expiry_of_the_message_and_of_its_namespace() {
+    const SOURCE: &str = "short/codes";
+    let region = Region::start().await;
+    let client = region.client();
+    client.admin().create_namespace("default", "short").await.expect("created");
+    let ttl = DeliveryPolicy { ttl_ms: Some(10 * MINUTE_MS), ..DeliveryPolicy::default() };
+    client.admin().set_namespace_policy("default", "short", Some(ttl), None, None).await.expect("set");
+    region.topic(SOURCE).await;
+    let (again, dead) = (region.topic("again").await, region.topic("dead").await);
+    let mut settings =
+        SubscriptionSettings { retry_topic: Some("again".into()), ..queue::one_attempt("dead") };
+    settings.rules.backoff = Backoff::Linear { step_ms: 20 * MINUTE_MS, max_ms: 20 * MINUTE_MS };
+    for topic in [SOURCE, "again"] {
+        queue::subscribe(&client, topic, settings.clone()).await;
+    }
+    let lives = |body: &'static str, minutes: u64| Message::new(body).ttl(Duration::from_secs(60 * minutes));
+    for message in [lives("short", 5), Message::new("by namespace"), lives("long", 600)] {
+        client.publish_once(SOURCE, Some(0), vec![message]).await.expect("published");
+    }
+    queue::fail(&client, SOURCE, 3).await;
+    queue::standing(&client, SOURCE, "they are moved", |now| now.dead_letters + now.backlog_messages == 0)
+        .await;
+    let moved = queue::batches(&region, &again).await;
+    assert!(moved.iter().all(|batch| batch.header().expire_at > UnixMs(0)), "each has an expiry");
+
+    region.pass(21 * MINUTE_MS).await;
+    let mut consumer = client.consumer(["again"]).subscription(NAME).open().await.expect("opens");
+    let survivor = next(&mut consumer).await;
+    assert_eq!(&survivor.body[..], b"long");
+    consumer.nack(&survivor).await.expect("nacked");
+    let left = queue::standing(&client, "again", "nothing is left", |now| {
+        now.dead_letters + now.backlog_messages + now.delayed_messages == 0
+    });
+    assert_eq!(left.await.expired_messages, 2);
+    let letters = queue::batches(&region, &dead).await;
+    let expiries: Vec<UnixMs> = letters.iter().map(|batch| batch.header().expire_at).collect();
+    assert_eq!(expiries, [UnixMs(0)], "a dead letter does not expire");
     consumer.close().await;
 }

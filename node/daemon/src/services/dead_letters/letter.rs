@@ -1,7 +1,7 @@
 //! One dead letter: the message as it was published, with where it is from.
 
 use meridian_commitlog::ReadError;
-use meridian_model::{Batch, BatchError, Message, Place, batch, letter};
+use meridian_model::{Batch, BatchError, Message, Place, Times, UnixMs, batch, letter};
 
 use super::{Outbox, Route};
 
@@ -10,6 +10,17 @@ pub(super) struct Letter {
     pub(super) message: Message,
     /// The regions that its batch named. None: as its namespace said.
     pub(super) regions: Vec<String>,
+    expiry: Expiry,
+}
+
+/// When a message expires in the topic that it leaves.
+#[derive(Clone, Copy)]
+enum Expiry {
+    Never,
+    /// Set by its publisher.
+    Own(UnixMs),
+    /// By the TTL of its topic or namespace.
+    Inherited(UnixMs),
 }
 
 impl Letter {
@@ -25,12 +36,37 @@ impl Letter {
         let found = batch::decode_range(&whole, at, 1);
         let found = found.and_then(|mut one| one.pop().ok_or(BatchError::Body("it has fewer messages")));
         let message = found.unwrap_or_else(|error| without_content(&Message::default(), &error));
-        Ok(Self { message: with_origin(message, outbox, route, place), regions })
+        let own = Times { deliver_at: whole.header().deliver_at, expire_at: whole.header().expire_at };
+        let policy = outbox.group.view().partition(|machine| machine.policy().delivery).unwrap_or_default();
+        let expiry = match policy.expire_at(own, stored.appended_at) {
+            UnixMs(0) => Expiry::Never,
+            at if at == own.expire_at => Expiry::Own(at),
+            at => Expiry::Inherited(at),
+        };
+        Ok(Self { message: with_origin(message, outbox, route, place), regions, expiry })
+    }
+
+    /// Its times in the destination, if it is moved at `now`. A retry topic delivers it after the backoff and no later
+    /// than its source would have. In a dead-letter topic it has no times of its own: it is there to be inspected.
+    pub(super) fn times(&self, route: &Route, now: UnixMs) -> Times {
+        let Some(after_ms) = route.retry_after_ms else { return Times::default() };
+        let deliver_at = now.plus_ms(after_ms);
+        let expire_at = match self.expiry {
+            Expiry::Never => UnixMs(0),
+            Expiry::Own(at) => at,
+            // An expiry in the batch overrides the TTL of the retry topic, which may end earlier.
+            Expiry::Inherited(at) => route.to_ttl_ms.map_or(at, |ttl_ms| at.min(deliver_at.plus_ms(ttl_ms))),
+        };
+        Times { deliver_at, expire_at }
     }
 
     /// The same, where its content cannot travel.
     pub(super) fn without_content(&self, why: &BatchError) -> Self {
-        Self { message: without_content(&self.message, why), regions: self.regions.clone() }
+        Self {
+            message: without_content(&self.message, why),
+            regions: self.regions.clone(),
+            expiry: self.expiry,
+        }
     }
 }
 

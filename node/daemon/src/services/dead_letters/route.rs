@@ -16,6 +16,8 @@ pub(super) struct Route {
     pub(super) attempts: u32,
     /// Not to be delivered before so many milliseconds from now. `None`: nobody tries it again.
     pub(super) retry_after_ms: Option<u64>,
+    /// The TTL of the destination, in milliseconds.
+    pub(super) to_ttl_ms: Option<u64>,
     /// The source is a retry topic: letters say already where they are from.
     pub(super) was_retried: bool,
 }
@@ -33,7 +35,8 @@ pub(super) fn route(machine: &ControlMachine, outbox: &Outbox) -> Option<Route> 
         (!to.deleting).then_some((to, found))
     })?;
     let attempts = settings.rules.attempts_max.unwrap_or(1);
-    let delay_ms = settings.rules.backoff.after(attempts).min(machine.delivery(&to.name).delay_ms_max());
+    let delivery = machine.delivery(&to.name);
+    let delay_ms = settings.rules.backoff.after(attempts).min(delivery.delay_ms_max());
     Some(Route {
         source: topic.name.clone(),
         source_partition,
@@ -42,6 +45,7 @@ pub(super) fn route(machine: &ControlMachine, outbox: &Outbox) -> Option<Route> 
         to_partition: to_partition as u32,
         attempts,
         retry_after_ms: is_retry_topic(machine, subscription, &to.name).then_some(delay_ms),
+        to_ttl_ms: delivery.ttl_ms,
         was_retried: settings.retry.as_ref() == Some(&topic.name),
     })
 }
