@@ -16,6 +16,11 @@ pub const ENTRY_BATCHES_MAX: usize = 1024;
 pub const FRAME_BYTES_MAX: usize = 1024 * 1024;
 /// The largest gRPC message a node accepts on any listener.
 pub const RPC_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The largest gRPC message a node sends to a client or an operator: what gRPC libraries accept by default.
+pub const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The largest decompressed message that fits into a response. Only a batch that a client packed itself can hold one above
+/// [`MESSAGE_BYTES_MAX`].
+pub const DELIVERABLE_BYTES_MAX: usize = RESPONSE_BYTES_MAX - 64 * 1024;
 
 /// A key's length in bytes.
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
@@ -157,6 +162,7 @@ pub const HOME_OFFERS_MAX: usize = 1_000;
 pub const HOME_TOLD_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 const _: () = assert!(MESSAGE_BYTES_MAX < BATCH_BYTES_MAX);
+const _: () = assert!(BATCH_BYTES_MAX < DELIVERABLE_BYTES_MAX);
 const _: () = assert!(BATCH_BYTES_MAX <= ENTRY_BYTES_MAX);
 const _: () = assert!(ENTRY_BYTES_MAX + 64 * 1024 < RPC_BYTES_MAX);
 const _: () = assert!(PRODUCER_INFLIGHT_BATCHES_MAX * 2 <= DEDUP_WINDOW_BATCHES);

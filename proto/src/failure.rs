@@ -12,8 +12,26 @@ use crate::v1::{ErrorReason, Failure};
 /// The `domain` of every `ErrorInfo`.
 pub const DOMAIN: &str = "meridian";
 
+/// The longest message, in bytes. Messages quote requests, and a status travels in trailers, of which gRPC libraries accept
+/// 8 KiB by default. It holds the message up to three times, once of them percent-encoded.
+const MESSAGE_BYTES_MAX: usize = 1024;
+/// The longest value of a named detail, in bytes.
+const DETAIL_BYTES_MAX: usize = meridian_model::limits::ADDRESS_BYTES_MAX;
+
+/// `text` in at most `bytes_max` bytes. The middle is left out, because the end often says what to do.
+pub fn abridged(text: String, bytes_max: usize) -> String {
+    const GAP: &str = " [...] ";
+    if text.len() <= bytes_max {
+        return text;
+    }
+    let half = bytes_max.saturating_sub(GAP.len()) / 2;
+    let head = (0..=half).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    let tail = (text.len() - half..text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
+    [&text[..head], GAP, &text[tail..]].concat()
+}
+
 impl Failure {
-    /// A failure with this reason; whether a retry can help follows from the reason.
+    /// A failure with this reason; whether a retry can help follows from the reason. A long message is abridged.
     pub fn new(reason: ErrorReason, message: impl Into<String>) -> Self {
         let retry_after_ms = match reason {
             ErrorReason::Unavailable | ErrorReason::ReplicaUnavailable | ErrorReason::Indeterminate => 100,
@@ -25,7 +43,7 @@ impl Failure {
         let retryable = retry_after_ms > 0 || reason == ErrorReason::NotLeader;
         Failure {
             reason: reason as i32,
-            message: message.into(),
+            message: abridged(message.into(), MESSAGE_BYTES_MAX),
             retryable,
             retry_after_ms,
             metadata: BTreeMap::new(),
@@ -34,7 +52,7 @@ impl Failure {
 
     /// The same failure with a named detail.
     pub fn with(mut self, name: &str, value: impl ToString) -> Self {
-        self.metadata.insert(name.to_string(), value.to_string());
+        self.metadata.insert(name.to_string(), abridged(value.to_string(), DETAIL_BYTES_MAX));
         self
     }
 
@@ -159,6 +177,16 @@ mod tests {
             let got = Failure::from_status(&sent.clone().into_status());
             assert_eq!(got, sent, "{reason:?}");
         }
+    }
+
+    #[test]
+    fn status_that_quotes_a_huge_request_fits_into_default_trailers() {
+        let quoted = "\u{20ac}".repeat(2_000_000);
+        let status =
+            Failure::invalid("token", format!("{quoted} is wrong")).with("region", &quoted).into_status();
+        assert!(status.message().starts_with("token: ") && status.message().ends_with(" is wrong"));
+        let encoded = 3 * status.message().len() + status.details().len().div_ceil(3) * 4;
+        assert!(encoded < 8 * 1024 - 512, "{encoded} bytes");
     }
 
     #[test]

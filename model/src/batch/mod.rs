@@ -45,6 +45,18 @@ impl Batch {
         self.header.verify_payload(&self.bytes)
     }
 
+    /// Refuses a batch with a message above [`crate::limits::DELIVERABLE_BYTES_MAX`], which no response could hold.
+    pub fn check_deliverable(&self) -> Result<(), BatchError> {
+        let max = crate::limits::DELIVERABLE_BYTES_MAX;
+        if self.header.raw_bytes as usize <= max {
+            return Ok(());
+        }
+        match table(self).map(|(_, bytes)| bytes as usize).find(|bytes| *bytes > max) {
+            Some(got) => Err(BatchError::Limit { what: "a decompressed message", got, max }),
+            None => Ok(()),
+        }
+    }
+
     /// What the header says.
     pub fn header(&self) -> &BatchHeader {
         &self.header

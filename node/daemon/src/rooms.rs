@@ -9,7 +9,7 @@ use meridian_config::Config;
 use meridian_deliver::subscription::DispatchBounds;
 use meridian_dispatch::{PageBudget, Room};
 use meridian_geo_link::Publishing;
-use meridian_model::limits::RPC_BYTES_MAX;
+use meridian_model::limits::{RESPONSE_BYTES_MAX, RPC_BYTES_MAX};
 use meridian_model::topology::NodeAddresses;
 use meridian_model::{Clock, Incarnation, NodeId, UnixMs};
 use meridian_proto::admin::admin_service_server::AdminServiceServer;
@@ -162,7 +162,7 @@ impl Rooms {
         let (routing, room, links) = (Arc::clone(routing), Arc::clone(room), Arc::clone(&self.links));
         let ways = Ways { routing, room, links };
         SubscribeServiceServer::new(Subscribe { ways, pullers: Pullers::default(), pages })
-            .max_encoding_message_size(RPC_BYTES_MAX)
+            .max_encoding_message_size(RESPONSE_BYTES_MAX)
     }
 
     fn dead_letters(&self, publish: &Publish, room: &Arc<Room>) -> DeadLetters {
@@ -237,7 +237,11 @@ impl Rooms {
             links: self.links_at_work.subscribe(),
             auditor,
         });
-        (AdminServiceServer::new(admin), SubscriptionServiceServer::new(subscriptions), geo)
+        (
+            AdminServiceServer::new(admin).max_encoding_message_size(RESPONSE_BYTES_MAX),
+            SubscriptionServiceServer::new(subscriptions).max_encoding_message_size(RESPONSE_BYTES_MAX),
+            geo.max_encoding_message_size(RESPONSE_BYTES_MAX),
+        )
     }
 
     /// What other nodes are served, beside what clients are.
@@ -296,7 +300,7 @@ impl Rooms {
             forwarder,
             pages: pages.clone(),
         })
-        .max_encoding_message_size(RPC_BYTES_MAX);
+        .max_encoding_message_size(RESPONSE_BYTES_MAX);
         let subscribe = self.subscribe(&routing, &room, pages);
         let standings = self.standings(&routing, &room);
         let idle =
@@ -443,6 +447,8 @@ fn reflection() -> Option<
         .register_encoded_file_descriptor_set(meridian_proto::DESCRIPTORS)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1();
+    // A response repeats its request.
+    let built = built.map(|server| server.max_encoding_message_size(RESPONSE_BYTES_MAX));
     built.inspect_err(|error| tracing::warn!(%error, "server reflection is not available")).ok()
 }
 

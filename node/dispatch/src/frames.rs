@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_deliver::subscription::{Action, Delivery, Epochs, Revoked};
-use meridian_model::limits::RPC_BYTES_MAX;
+use meridian_model::limits::{BATCH_BYTES_MAX, DELIVERABLE_BYTES_MAX, RESPONSE_BYTES_MAX};
 use meridian_model::{Offset, Place};
 use meridian_proto::v1::subscribe_response::Response;
 use meridian_proto::v1::{
@@ -17,7 +17,14 @@ use crate::refused::of_refusal;
 
 /// Bytes of bodies in one frame: what is copied several times in a row should stay in the cache. One message may go
 /// beyond it alone.
-const FRAME_BYTES: usize = RPC_BYTES_MAX / 32;
+const FRAME_BYTES: usize = 256 * 1024;
+/// Ranges in one frame.
+const FRAME_RANGES_MAX: usize = 16_384;
+/// The most that a range takes on the wire.
+const RANGE_BYTES_MAX: usize = 35;
+
+const _: () =
+    assert!(BATCH_BYTES_MAX + FRAME_BYTES + FRAME_RANGES_MAX * RANGE_BYTES_MAX < RESPONSE_BYTES_MAX);
 
 /// In which form a consumer hears of messages.
 #[derive(Clone, Copy)]
@@ -110,6 +117,7 @@ impl Frames {
         let credit_bytes = opened.credit_bytes(delivery.place.offset);
         if let Some(Response::Batches(frame)) = self.frames.last_mut()
             && frame.epochs == under
+            && frame.ranges.len() < FRAME_RANGES_MAX
             && (frame.attempt, frame.lease_until_ms) == (attempt, lease_until_ms)
         {
             let same = frame.batches.last().is_some_and(|last| last.base_offset == opened.base().0);
@@ -153,7 +161,11 @@ impl Frames {
             Action::Revoke { place, why, .. } => {
                 let (source, why) = (self.form.source, reason(*why) as i32);
                 match self.frames.last_mut() {
-                    Some(Response::Revoked(frame)) if frame.reason == why => add(&mut frame.ranges, *place),
+                    Some(Response::Revoked(frame))
+                        if frame.reason == why && frame.ranges.len() < FRAME_RANGES_MAX =>
+                    {
+                        add(&mut frame.ranges, *place);
+                    }
                     _ => {
                         let frame = SubscribeRevoked { source, ranges: vec![one(*place)], reason: why };
                         self.frames.push(Response::Revoked(frame));
@@ -196,8 +208,11 @@ fn named(opened: &Opened, offset: Offset) -> StoredMessage {
     StoredMessage { offset: offset.0, appended_at_ms, ..StoredMessage::default() }
 }
 
-/// A message as consumers get it. `None`: it cannot be read.
+/// A message as consumers get it. `None`: it cannot be read, or no response can hold it.
 pub(crate) fn stored_message(opened: &Opened, offset: Offset) -> Option<StoredMessage> {
+    if opened.credit_bytes(offset) > DELIVERABLE_BYTES_MAX as u64 {
+        return None;
+    }
     let message = opened.message(offset).ok()?;
     let header = opened.batch().header();
     Some(StoredMessage {

@@ -62,7 +62,9 @@ impl Admission {
         }
         let share = u32::try_from(bytes.len()).map_err(|_| Refused::Busy)?;
         let share = Arc::clone(&self.bytes).try_acquire_many_owned(share).map_err(|_| Refused::Busy)?;
-        Ok(Admitted { batch: Batch::verify(bytes)?, share })
+        let batch = Batch::verify(bytes)?;
+        batch.check_deliverable()?;
+        Ok(Admitted { batch, share })
     }
 }
 

@@ -260,6 +260,7 @@ pub struct ListTopicsRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListTopicsResponse {
+    /// Fewer than page_size where more would not fit into 4 MiB. Only an empty next_page_token ends the list.
     #[prost(message, repeated, tag = "1")]
     pub topics: ::prost::alloc::vec::Vec<Topic>,
     #[prost(string, tag = "2")]
@@ -358,11 +359,14 @@ pub struct DecommissionNodeResponse {
     #[prost(uint64, tag = "1")]
     pub control_index: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetClusterRequest {
     /// Also the state of every group on the answering node.
     #[prost(bool, tag = "1")]
     pub groups: bool,
+    /// The next_page_token of the previous response of the same node.
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetClusterResponse {
@@ -379,6 +383,9 @@ pub struct GetClusterResponse {
     pub groups: ::prost::alloc::vec::Vec<GroupStatus>,
     #[prost(string, tag = "6")]
     pub version: ::prost::alloc::string::String,
+    /// Not empty: more groups follow, which did not fit into 4 MiB.
+    #[prost(string, tag = "7")]
+    pub next_page_token: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeStatus {
@@ -2616,8 +2623,12 @@ pub struct GetNamespaceRegionsResponse {
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetGeoStatusRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetGeoStatusRequest {
+    /// The next_page_token of the previous response of the same node.
+    #[prost(string, tag = "1")]
+    pub page_token: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetGeoStatusResponse {
     #[prost(uint64, tag = "1")]
@@ -2638,6 +2649,10 @@ pub struct GetGeoStatusResponse {
     /// Logs whose stream ended, as they were last heard of here.
     #[prost(message, repeated, tag = "6")]
     pub last_heard: ::prost::alloc::vec::Vec<ArrivingLog>,
+    /// Not empty: more logs follow, which did not fit into 4 MiB. Every page lists all links and streams, each with its part
+    /// of the logs.
+    #[prost(string, tag = "7")]
+    pub next_page_token: ::prost::alloc::string::String,
 }
 /// What a node ships to another region.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2761,8 +2776,12 @@ pub struct TenantHome {
     #[prost(string, repeated, tag = "7")]
     pub orphaned_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListHomesRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListHomesRequest {
+    /// The next_page_token of the previous response.
+    #[prost(string, tag = "1")]
+    pub page_token: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListHomesResponse {
     /// The region that this cluster is. Empty: none.
@@ -2773,6 +2792,9 @@ pub struct ListHomesResponse {
     pub homes: ::prost::alloc::vec::Vec<TenantHome>,
     #[prost(uint64, tag = "3")]
     pub control_index: u64,
+    /// Not empty: more homes follow, which did not fit into 4 MiB.
+    #[prost(string, tag = "4")]
+    pub next_page_token: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveHomeRequest {

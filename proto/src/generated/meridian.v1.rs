@@ -2731,6 +2731,7 @@ pub struct PullRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PullResponse {
+    /// As many as fit into 4 MiB. Those left out go to the next consumer, and have lost no attempt.
     #[prost(message, repeated, tag = "1")]
     pub messages: ::prost::alloc::vec::Vec<PulledMessage>,
 }

@@ -1,18 +1,15 @@
 //! The state of the cluster as one node sees it.
 
 use futures::FutureExt;
-use meridian_proto::admin as wire;
 
 use super::types::cluster_from_wire;
-use super::{Admin, ClusterInfo, service};
+use super::{Admin, ClusterInfo, paged};
 use crate::{Client, Error};
 
 impl Admin {
     /// Nodes and, where asked for, every group on the answering node. Any node answers, also without a quorum.
     pub async fn get_cluster(&self, groups: bool) -> Result<ClusterInfo, Error> {
-        let call = self.shared.call("get cluster", |channel| {
-            async move { service(channel).get_cluster(wire::GetClusterRequest { groups }).await }.boxed()
-        });
+        let call = self.shared.call("get cluster", |channel| paged::cluster(channel, groups).boxed());
         cluster_from_wire(call.await?)
     }
 

@@ -15,7 +15,7 @@ use super::geo_types::{
 use crate::Error;
 use crate::node_channel::NodeChannel;
 
-type Client = GeoAdminServiceClient<NodeChannel>;
+pub(super) type Client = GeoAdminServiceClient<NodeChannel>;
 
 impl Admin {
     /// Adds a link to another region. `None`: it was removed again meanwhile.

@@ -7,8 +7,8 @@ use futures::FutureExt;
 use meridian_model::{NodeId, Offset};
 use meridian_proto::admin as wire;
 
-use super::Admin;
 use super::geo::service;
+use super::{Admin, paged};
 use crate::{Client, Error};
 
 /// What a region ships, and what comes to it.
@@ -142,9 +142,7 @@ impl Admin {
 
     async fn geo_status_at(&self, server: &str) -> Result<wire::GetGeoStatusResponse, Error> {
         let admin = Client::of_node(&self.shared, server)?.admin();
-        let call = admin.shared.call("get geo status", |channel| {
-            async move { service(channel).get_geo_status(wire::GetGeoStatusRequest {}).await }.boxed()
-        });
+        let call = admin.shared.call("get geo status", |channel| paged::geo_status(service(channel)).boxed());
         call.await
     }
 }

@@ -4,8 +4,8 @@ use futures::FutureExt;
 use meridian_model::Region;
 use meridian_proto::admin as wire;
 
-use super::Admin;
 use super::geo_types::region;
+use super::{Admin, paged};
 use crate::Error;
 
 /// Which region decides what a tenant shares with others, and how much of it is known where it was asked.
@@ -58,9 +58,7 @@ impl HomeInfo {
 impl Admin {
     /// Which region decides what each tenant shares, as the region that is asked knows it.
     pub async fn list_homes(&self) -> Result<Homes, Error> {
-        let response = self.of_regions("list homes", wire::ListHomesRequest {}, |mut client, request| {
-            async move { client.list_homes(request).await }.boxed()
-        });
+        let response = self.of_regions("list homes", (), |client, ()| paged::homes(client).boxed());
         let response = response.await?;
         let here = Some(response.region.as_str()).filter(|name| !name.is_empty());
         let homes = response.homes.into_iter().map(HomeInfo::from_wire).collect::<Result<_, _>>()?;

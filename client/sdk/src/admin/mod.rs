@@ -8,6 +8,7 @@ mod geo_status;
 mod geo_types;
 mod home;
 mod node;
+mod paged;
 mod policy;
 mod subscription;
 mod subscription_types;

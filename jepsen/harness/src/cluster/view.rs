@@ -24,7 +24,7 @@ impl Cluster {
     /// If the node does not answer within two seconds.
     pub async fn ask(&self, node: u64) -> Result<GetClusterResponse> {
         let mut admin = AdminServiceClient::new(self.channel(node)?);
-        let asked = admin.get_cluster(GetClusterRequest { groups: true });
+        let asked = admin.get_cluster(GetClusterRequest { groups: true, ..Default::default() });
         Ok(tokio::time::timeout(ASK_MAX, asked).await??.into_inner())
     }
 

@@ -1,6 +1,7 @@
 //! `AdminService`: the region's metadata and its state.
 
 mod geo;
+mod paging;
 mod policies;
 mod status;
 mod subscriptions;
@@ -180,7 +181,7 @@ impl AdminService for Admin {
         &self,
         request: Request<pb::ListTopicsRequest>,
     ) -> Result<Response<pb::ListTopicsResponse>, Status> {
-        Ok(Response::new(self.list(request.into_inner()).await?))
+        Ok(Response::new(paging::topics(self.list(request.into_inner()).await?)))
     }
 
     async fn update_topic(
@@ -228,7 +229,8 @@ impl AdminService for Admin {
         &self,
         request: Request<pb::GetClusterRequest>,
     ) -> Result<Response<pb::GetClusterResponse>, Status> {
-        Ok(Response::new(self.status(request.into_inner().groups)))
+        let request = request.into_inner();
+        Ok(Response::new(paging::cluster(self.status(request.groups), &request.page_token)))
     }
 
     async fn get_upgrade_status(

@@ -228,7 +228,7 @@ impl DeadLetters {
             builder.push(&letter.message);
         }
         let is_alone = builder.count() == 1;
-        match builder.build() {
+        match builder.build().and_then(|batch| batch.check_deliverable().map(|()| batch)) {
             // With what is said of it, the largest message may be larger than any batch.
             Err(error) if is_alone => begin(&first.without_content(&error)).build(),
             built => built,

@@ -38,6 +38,7 @@ mod quiet;
 mod reaching;
 mod reasons;
 mod rejoin;
+mod response_sizes;
 mod retention;
 mod retention_matrix;
 mod retrying;

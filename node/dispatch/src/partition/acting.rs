@@ -170,7 +170,7 @@ impl Partition {
                         opened = self.holding(offset).await;
                     }
                     if !opened.as_ref().is_some_and(|opened| frames.deliver(delivery, opened)) {
-                        tracing::error!(group = %self.group, %offset, "a message cannot be delivered: it cannot be read");
+                        tracing::error!(group = %self.group, %offset, "a message cannot be delivered: it is unreadable or too large");
                     }
                 }
                 Action::DrainComplete(_) | Action::Disconnect(_) => {

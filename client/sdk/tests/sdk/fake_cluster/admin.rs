@@ -270,7 +270,10 @@ impl AdminService for Node {
             learner_lags: vec![25],
             ..Default::default()
         };
-        let groups = if request.into_inner().groups { vec![group] } else { vec![] };
+        // The group is on the second page.
+        let request = request.into_inner();
+        let is_first = request.page_token.is_empty();
+        let groups = if request.groups && !is_first { vec![group] } else { vec![] };
         Ok(Response::new(GetClusterResponse {
             cluster_id: Bytes::from(vec![9; 16]),
             name: "fake".into(),
@@ -278,6 +281,7 @@ impl AdminService for Node {
             nodes: nodes.collect(),
             groups,
             version: "0.1.0".into(),
+            next_page_token: if request.groups && is_first { "second".into() } else { String::new() },
         }))
     }
 }

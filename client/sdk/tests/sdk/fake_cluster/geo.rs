@@ -200,15 +200,25 @@ impl GeoAdminService for Node {
 
     async fn get_geo_status(
         &self,
-        _request: Request<GetGeoStatusRequest>,
+        request: Request<GetGeoStatusRequest>,
     ) -> Result<Response<GetGeoStatusResponse>, Status> {
         let last_heard = self.cluster.with(|state| state.geo.last_heard.clone());
-        Ok(Response::new(GetGeoStatusResponse { region: "eu".into(), last_heard, ..Default::default() }))
+        let (last_heard, next_page_token) = page_of_one(last_heard, &request.get_ref().page_token);
+        Ok(Response::new(GetGeoStatusResponse {
+            region: "eu".into(),
+            last_heard,
+            next_page_token,
+            ..Default::default()
+        }))
     }
 
-    async fn list_homes(&self, _: Request<ListHomesRequest>) -> Result<Response<ListHomesResponse>, Status> {
+    async fn list_homes(
+        &self,
+        request: Request<ListHomesRequest>,
+    ) -> Result<Response<ListHomesResponse>, Status> {
         let homes = self.cluster.with(|state| state.geo.homes.clone());
-        Ok(Response::new(ListHomesResponse { region: "eu".into(), homes, control_index: 6 }))
+        let (homes, next_page_token) = page_of_one(homes, &request.get_ref().page_token);
+        Ok(Response::new(ListHomesResponse { region: "eu".into(), homes, control_index: 6, next_page_token }))
     }
 
     async fn move_home(
@@ -292,4 +302,11 @@ impl GeoAdminService for Node {
             damage: damage.then(|| format!("the batch at {from} hashes to something else")),
         }))
     }
+}
+
+/// An empty first page and then one item on each, so that a client sees items only if it follows the tokens.
+fn page_of_one<T>(items: Vec<T>, token: &str) -> (Vec<T>, String) {
+    let page: usize = token.parse().unwrap_or(0);
+    let next = if page < items.len() { (page + 1).to_string() } else { String::new() };
+    (items.into_iter().take(page).skip(page.saturating_sub(1)).collect(), next)
 }

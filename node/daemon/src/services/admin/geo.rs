@@ -14,7 +14,7 @@ use meridian_proto::v1::Failure;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
-use super::Admin;
+use super::{Admin, paging};
 use crate::geo::{AtWork, Auditor};
 
 /// Serves operators.
@@ -116,16 +116,16 @@ impl GeoAdminService for GeoAdmin {
 
     async fn get_geo_status(
         &self,
-        _request: Request<pb::GetGeoStatusRequest>,
+        request: Request<pb::GetGeoStatusRequest>,
     ) -> Result<Response<pb::GetGeoStatusResponse>, Status> {
-        Ok(Response::new(self.status()))
+        Ok(Response::new(paging::geo_status(self.status(), &request.get_ref().page_token)))
     }
 
     async fn list_homes(
         &self,
-        _request: Request<pb::ListHomesRequest>,
+        request: Request<pb::ListHomesRequest>,
     ) -> Result<Response<pb::ListHomesResponse>, Status> {
-        Ok(Response::new(self.homes().await?))
+        Ok(Response::new(paging::homes(self.homes().await?, &request.get_ref().page_token)))
     }
 
     async fn move_home(

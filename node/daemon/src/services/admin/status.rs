@@ -47,6 +47,7 @@ impl Admin {
             nodes,
             groups: states,
             version: env!("CARGO_PKG_VERSION").into(),
+            next_page_token: String::new(),
         }
     }
 

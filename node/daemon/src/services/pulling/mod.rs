@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use meridian_model::limits::RESPONSE_BYTES_MAX;
 use meridian_model::{ConsumerId, NodeId};
 use meridian_proto::v1::{ErrorReason, Failure, PulledMessage};
 use parking_lot::Mutex;
@@ -26,8 +27,6 @@ use super::subscribing::{Consumer, Subscribing, outgoing};
 const PULLERS_MAX: usize = 10_000;
 /// Messages of one pull.
 pub(super) const MESSAGES_MAX: u32 = 1_000;
-/// Bytes of one pull, unless a single message has more.
-const BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// The longest wait.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Messages that one call may name.
@@ -86,7 +85,7 @@ impl Pullers {
         let id = consumer.id;
         let (requests, asked) = mpsc::channel(QUEUE);
         let (answers, answered) = outgoing(pages.clone(), QUEUE);
-        let credit = (u64::from(messages_max), BYTES_MAX);
+        let credit = (u64::from(messages_max), RESPONSE_BYTES_MAX as u64);
         let mut subscribing = Subscribing::new(consumer, credit, answers)?;
         let keeper = subscribing.keeper();
         tokio::spawn(subscribing.run(ReceiverStream::new(asked)));

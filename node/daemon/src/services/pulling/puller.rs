@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use meridian_model::limits::RESPONSE_BYTES_MAX;
 use meridian_model::{ConsumerId, NodeId};
 use meridian_proto::v1::subscribe_request::Request;
 use meridian_proto::v1::subscribe_response::Response;
@@ -11,6 +12,7 @@ use meridian_proto::v1::{
     DeliveredMessages, DeliveryEpochs, ErrorReason, Failure, PulledMessage, SubscribeAck, SubscribeExtend,
     SubscribeHeartbeat, SubscribeNack, SubscribeRequest, SubscribeResponse,
 };
+use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::Status;
@@ -24,6 +26,8 @@ const LINGER: Duration = Duration::from_millis(10);
 const KEEPING_MAX: Duration = Duration::from_secs(2);
 /// How often the consumer says that it is there.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(10);
+/// The tag and the length prefix of a message in a response.
+const MESSAGE_OVERHEAD_BYTES: usize = 5;
 
 /// What is to become of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +61,8 @@ pub(super) struct Puller {
     /// By the number of the partition on this consumer's stream.
     partitions: BTreeMap<u32, u32>,
     pulled: Vec<(AckId, PulledMessage)>,
+    /// Bytes that the response has room for. Zero: no further message is taken.
+    room_bytes: usize,
     /// Partitions that do not know yet what is kept.
     keeping: BTreeSet<u32>,
     waiting: Vec<Waiting>,
@@ -79,6 +85,7 @@ impl Puller {
             keeper,
             partitions: BTreeMap::new(),
             pulled: Vec::new(),
+            room_bytes: RESPONSE_BYTES_MAX,
             keeping: BTreeSet::new(),
             waiting: Vec::new(),
             numbers: 0,
@@ -93,7 +100,7 @@ impl Puller {
         wait: Duration,
     ) -> Result<Vec<PulledMessage>, Status> {
         let mut until = Instant::now() + wait;
-        while self.pulled.len() < messages_max {
+        while self.pulled.len() < messages_max && self.room_bytes > 0 {
             match tokio::time::timeout_at(until, self.answers.recv()).await {
                 Ok(Some(Ok(SubscribeResponse { response: Some(response) }))) => {
                     let before = self.pulled.len();
@@ -109,6 +116,7 @@ impl Puller {
         }
         // Each partition may have sent its part of what was asked for, and more may be on its way.
         self.pulled.truncate(messages_max);
+        self.room_bytes = 0;
         let mut kept = Kept::new();
         self.pulled.iter().for_each(|(id, _)| kept.entry(id.source).or_default().push(id.range()));
         self.keeping = kept.keys().copied().collect();
@@ -210,6 +218,13 @@ impl Puller {
                 deliver_at_ms: message.deliver_at_ms,
             };
             let pulled = PulledMessage { ack_id: id.encode(), partition, message: Some(message) };
+            let Some(left) = self.room_bytes.checked_sub(pulled.encoded_len() + MESSAGE_OVERHEAD_BYTES)
+            else {
+                // A smaller message behind this one must not overtake it: they may have the same key.
+                self.room_bytes = 0;
+                return;
+            };
+            self.room_bytes = left;
             self.pulled.push((id, pulled));
         }
     }
@@ -229,5 +244,32 @@ impl Puller {
             // The client may have gone.
             let _ = done.refused.send(done.told);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::v1::{DeliveredMessage, DeliveredRange, PullResponse, StoredMessage};
+
+    use super::*;
+    use crate::services::reading::Pages;
+    use crate::services::subscribing::outgoing;
+
+    #[tokio::test(start_paused = true)]
+    async fn pull_keeps_only_the_messages_that_fit_into_a_response() {
+        let (answers, answered) = outgoing(Pages::new(1 << 30), 16);
+        let ((requests, _asked), (keeper, mut keeps)) = (mpsc::channel(1), mpsc::channel(1));
+        let mut puller = Puller::new((ConsumerId([1; 16]), NodeId(1)), requests, answered, keeper);
+        for (offset, bytes) in (0..).zip([1 << 20, 1 << 20, 1 << 20, 1 << 20, 1]) {
+            let message = Some(StoredMessage { offset, body: vec![0; bytes].into(), ..Default::default() });
+            let messages = vec![DeliveredMessage { message, ..Default::default() }];
+            let frame = DeliveredMessages { source: 1, messages, ..Default::default() };
+            answers.send(Response::Messages(frame)).await.expect("there is room");
+        }
+        let messages = puller.pull(10, Duration::from_secs(1)).await.expect("pulled");
+        assert_eq!(messages.len(), 3, "the small one does not overtake the fourth");
+        assert!(PullResponse { messages }.encoded_len() <= RESPONSE_BYTES_MAX);
+        let kept = (0..3).map(|from| DeliveredRange { from, to: from + 1, deliver_at_ms: 0 }).collect();
+        assert_eq!(keeps.recv().await, Some(Kept::from([(1, kept)])));
     }
 }

@@ -5,22 +5,21 @@
 
 use meridian_commitlog::StoredBatch;
 use meridian_deliver::Page;
-use meridian_model::limits::{MESSAGE_BYTES_MAX, RPC_BYTES_MAX};
+use meridian_model::limits::{DELIVERABLE_BYTES_MAX, RESPONSE_BYTES_MAX};
 use meridian_model::{Batch, BatchError, Offset, batch};
 use meridian_proto::v1::{ErrorReason, Failure, OffsetRange, ReadResponse, StoredMessage};
 use tonic::Status;
 
-/// Bytes of messages in one answer, and of the decompressed batches that they are slices of. One message, or one
-/// batch, may go beyond it alone.
-const ANSWER_BYTES: usize = RPC_BYTES_MAX / 2;
+/// Bytes of messages in one answer, and of the decompressed batches that they are slices of. One batch may go
+/// beyond it alone. The rest of a response is for its other fields.
+const ANSWER_BYTES: usize = RESPONSE_BYTES_MAX - 1024;
 /// What a message costs beside its own bytes: here, and as the names of its fields on the wire.
 const MESSAGE_OVERHEAD: usize = size_of::<StoredMessage>() + 80;
 /// The same for a property.
 const PROPERTY_OVERHEAD: usize = 80;
-/// A message that fits into no answer. No message that is within its bound comes near.
-const TOO_LARGE: usize = RPC_BYTES_MAX - 1024;
 
-const _: () = assert!(ANSWER_BYTES + 2 * MESSAGE_BYTES_MAX < TOO_LARGE);
+// Whatever is admitted fits into an answer.
+const _: () = assert!(DELIVERABLE_BYTES_MAX + MESSAGE_OVERHEAD + 128 * PROPERTY_OVERHEAD < ANSWER_BYTES);
 
 /// The answers of one read.
 pub(in super::super) struct Answers {
@@ -140,7 +139,7 @@ impl Answer {
         let properties = message.properties.iter().map(|(name, value)| name.len() + value.len());
         let properties: usize = properties.map(|bytes| bytes + PROPERTY_OVERHEAD).sum();
         let own = message.body.len() + message.key.as_ref().map_or(0, |key| key.len()) + properties;
-        if own + MESSAGE_OVERHEAD > TOO_LARGE {
+        if own + MESSAGE_OVERHEAD > ANSWER_BYTES {
             let why =
                 format!("the message at offset {} fits into no answer: read it by batches", message.offset);
             return Err(Failure::new(ErrorReason::TooLarge, why).into());

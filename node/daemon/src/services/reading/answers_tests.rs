@@ -6,6 +6,7 @@ use futures::StreamExt;
 use meridian_commitlog::memory::MemoryLog;
 use meridian_commitlog::{Append, ReadCommitted};
 use meridian_deliver::ReadSession;
+use meridian_model::limits::RPC_BYTES_MAX;
 use meridian_model::{BatchBuilder, Codec, GroupId, Message, Start, UnixMs};
 
 use super::super::{Pages, Reading};
@@ -101,7 +102,7 @@ async fn many_small_messages_fill_an_answer_as_well() {
 #[tokio::test]
 async fn a_message_that_fits_into_no_answer_is_refused_in_words() {
     let mut answer = Answer::default();
-    let message = StoredMessage { offset: 9, body: vec![0; RPC_BYTES_MAX].into(), ..Default::default() };
+    let message = StoredMessage { offset: 9, body: vec![0; RESPONSE_BYTES_MAX].into(), ..Default::default() };
     let refused = answer.take(message).expect_err("too large");
     assert!(refused.message().contains("offset 9") && refused.message().contains("batches"), "{refused:?}");
 }

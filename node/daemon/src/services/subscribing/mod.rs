@@ -67,6 +67,8 @@ pub(super) struct Subscribing {
     /// What came beyond the credit, and what came behind it from partitions.
     waiting: VecDeque<Response>,
     draining: bool,
+    /// A pull that has not answered yet: no client has seen what was delivered.
+    unseen: bool,
     said_at: Instant,
     beats: u32,
 }
@@ -86,6 +88,7 @@ impl Subscribing {
             keeps: mpsc::channel(1).1,
             waiting: VecDeque::new(),
             draining: false,
+            unseen: false,
             said_at: Instant::now(),
             beats: 0,
         })
@@ -95,7 +98,7 @@ impl Subscribing {
     /// they are settled, and whatever else is on its way to it goes back.
     pub(super) fn keeper(&mut self) -> mpsc::Sender<Kept> {
         let (keeper, keeps) = mpsc::channel(1);
-        self.keeps = keeps;
+        (self.keeps, self.unseen) = (keeps, true);
         keeper
     }
 
@@ -104,7 +107,8 @@ impl Subscribing {
         mut requests: impl Stream<Item = Result<SubscribeRequest, Status>> + Unpin,
     ) {
         let end = self.serve(&mut requests).await;
-        let stays = matches!(end, End::Lost | End::NoRoom(_));
+        // What a lost consumer holds fails an attempt, which an unseen message must not.
+        let stays = matches!(end, End::Lost | End::NoRoom(_)) && !self.unseen;
         match end {
             // The consumer may have gone.
             End::Drained => drop(self.answers.send(Response::Drained(SubscribeDrained {})).await),
@@ -136,7 +140,7 @@ impl Subscribing {
                 },
                 Some(heard) = self.heard.recv() => self.hear(heard).await,
                 Some(kept) = self.keeps.recv() => {
-                    self.draining = true;
+                    (self.draining, self.unseen) = (true, false);
                     self.waiting.clear();
                     self.sources.keep(kept);
                     self.end_if_drained()

@@ -15,7 +15,7 @@ impl GeoAdmin {
             (region, machine.homes().map(|home| present(machine, home)).collect())
         });
         let ((region, homes), control_index) = looking.await?;
-        Ok(pb::ListHomesResponse { region, homes, control_index })
+        Ok(pb::ListHomesResponse { region, homes, control_index, next_page_token: String::new() })
     }
 
     pub(super) async fn hand_over(
