@@ -153,15 +153,11 @@ impl Rooms {
         )
     }
 
-    fn subscribe(
-        &self,
-        routing: &Arc<Routing>,
-        room: &Arc<Room>,
-        pages: Pages,
-    ) -> SubscribeServiceServer<Subscribe> {
-        let (routing, room, links) = (Arc::clone(routing), Arc::clone(room), Arc::clone(&self.links));
-        let ways = Ways { routing, room, links };
-        SubscribeServiceServer::new(Subscribe { ways, pullers: Pullers::default(), pages })
+    fn subscribe(&self, standings: &Arc<Standings>, pages: Pages) -> SubscribeServiceServer<Subscribe> {
+        let (routing, room) = (Arc::clone(&standings.routing), Arc::clone(&standings.room));
+        let (ways, standings) =
+            (Ways { routing, room, links: Arc::clone(&self.links) }, Arc::clone(standings));
+        SubscribeServiceServer::new(Subscribe { ways, pullers: Pullers::default(), pages, standings })
             .max_encoding_message_size(RESPONSE_BYTES_MAX)
     }
 
@@ -301,8 +297,8 @@ impl Rooms {
             pages: pages.clone(),
         })
         .max_encoding_message_size(RESPONSE_BYTES_MAX);
-        let subscribe = self.subscribe(&routing, &room, pages);
         let standings = self.standings(&routing, &room);
+        let subscribe = self.subscribe(&standings, pages);
         let idle =
             IdleSubscriptions { control: Arc::clone(&self.control), standings: Arc::clone(&standings) };
         let GeoRoom { brings, audits, auditor, tasks: linking } =

@@ -1025,7 +1025,7 @@ pub struct AttachResponse {
     #[prost(message, optional, tag = "1")]
     pub said: ::core::option::Option<super::super::v1::SubscribeResponse>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetStandingRequest {
     #[prost(uint64, tag = "1")]
     pub from_node: u64,
@@ -1037,6 +1037,9 @@ pub struct GetStandingRequest {
     /// Also say how many bytes are to be settled, which takes reading.
     #[prost(bool, tag = "4")]
     pub with_bytes: bool,
+    /// Not empty: answer with `settled` instead of `standing`, about the first message of each range.
+    #[prost(message, repeated, tag = "5")]
+    pub messages: ::prost::alloc::vec::Vec<super::super::v1::DeliveredRange>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetStandingResponse {
@@ -1048,6 +1051,21 @@ pub struct GetStandingResponse {
     /// Absent: the partition has no such subscription.
     #[prost(message, optional, tag = "3")]
     pub standing: ::core::option::Option<super::super::admin::v1::SubscriptionStanding>,
+    /// Absent: not asked for, the partition has no such subscription, or the node predates the field.
+    #[prost(message, optional, tag = "4")]
+    pub settled: ::core::option::Option<SettledMessages>,
+}
+/// Which messages of a subscription are settled, by a linearizable read.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SettledMessages {
+    #[prost(uint64, tag = "1")]
+    pub seek_epoch: u64,
+    /// In the order of the request.
+    #[prost(bool, repeated, tag = "2")]
+    pub settled: ::prost::alloc::vec::Vec<bool>,
+    /// No message was ever dead-lettered, expired or dropped, so whatever is settled was acked.
+    #[prost(bool, tag = "3")]
+    pub only_acks: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MoveSubscriptionRequest {

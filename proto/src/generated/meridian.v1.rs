@@ -2747,6 +2747,7 @@ pub struct PulledMessage {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AcknowledgeRequest {
+    /// As in the pull. An id of another topic or subscription is refused as INVALID_ARGUMENT.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -2756,7 +2757,8 @@ pub struct AcknowledgeRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AcknowledgeResponse {
-    /// Those that are refused, by their place in the request.
+    /// Those that are refused, by their place in the request. All others are acked. After INDETERMINATE the outcome is
+    /// unknown; after UNAVAILABLE or INDETERMINATE the ack may be repeated.
     #[prost(btree_map = "uint32, message", tag = "1")]
     pub refused: ::prost::alloc::collections::BTreeMap<u32, Failure>,
 }
@@ -2774,6 +2776,8 @@ pub struct ModifyDeadlineRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ModifyDeadlineResponse {
+    /// Those that are refused, by their place in the request. All others took effect. A nack that is refused as INDETERMINATE
+    /// may have counted as an attempt.
     #[prost(btree_map = "uint32, message", tag = "1")]
     pub refused: ::prost::alloc::collections::BTreeMap<u32, Failure>,
 }
@@ -3035,7 +3039,7 @@ pub mod subscribe_service_client {
                 .insert(GrpcMethod::new("meridian.v1.SubscribeService", "Pull"));
             self.inner.unary(req, path, codec).await
         }
-        /// Acks what Pull returned. Returns when that is durable.
+        /// Acks what Pull returned. Returns when that is durable. Each id has an outcome of its own, and repeating an ack succeeds.
         pub async fn acknowledge(
             &mut self,
             request: impl tonic::IntoRequest<super::AcknowledgeRequest>,
@@ -3118,7 +3122,7 @@ pub mod subscribe_service_server {
             &self,
             request: tonic::Request<super::PullRequest>,
         ) -> std::result::Result<tonic::Response<super::PullResponse>, tonic::Status>;
-        /// Acks what Pull returned. Returns when that is durable.
+        /// Acks what Pull returned. Returns when that is durable. Each id has an outcome of its own, and repeating an ack succeeds.
         async fn acknowledge(
             &self,
             request: tonic::Request<super::AcknowledgeRequest>,

@@ -111,6 +111,11 @@ fn tell(
         .map(|(id, error)| json!({ "ack_id": id, "reason": error.reason(), "message": error.to_string() }));
     let json = json!({ "done": done, "refused": each.collect::<Vec<_>>() });
     console.result(global.output, &format!("{what}: {done} of {}", args.ack_ids.len()), &json)?;
+    if global.output == Output::Human && args.ack_ids.len() > 1 {
+        for (id, error) in &refused {
+            console.error_line(&format!("{id}\t{}\t{error}", error.reason()));
+        }
+    }
     match refused.into_iter().next() {
         Some((_, error)) => Err(error.into()),
         None => Ok(()),

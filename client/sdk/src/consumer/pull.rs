@@ -66,7 +66,10 @@ impl Client {
         response.await?.messages.into_iter().map(pulled).collect()
     }
 
-    /// Acks what was pulled, and returns when that is durable: for each id, in order, whether it is.
+    /// Acks what was pulled, and returns when that is durable: for each id, in order, whether it is. Repeating an ack
+    /// succeeds. An id that was pulled from another topic or subscription is refused as `INVALID_ARGUMENT`.
+    ///
+    /// Errors: `NOT_FOUND` for an unknown topic or subscription; then nothing is acked.
     pub async fn acknowledge(
         &self,
         topic: &str,

@@ -146,7 +146,8 @@ fn questions() -> Vec<(u8, Vec<u8>)> {
         })),
     };
     let attach = |request| pb::AttachRequest { request: Some(request) }.encode_to_vec();
-    let standing = pb::GetStandingRequest { from_node, group, subscription: 3, with_bytes: true };
+    let standing =
+        pb::GetStandingRequest { from_node, group, subscription: 3, with_bytes: true, messages: Vec::new() };
     let to = Some(pb::move_subscription_request::To::Digest(vec![6; 32].into()));
     let moved = pb::MoveSubscriptionRequest { from_node, group, subscription: 3, to };
     let door = pb::BringOpen { from_node, group, upstream: "us".into() };

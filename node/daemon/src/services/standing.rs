@@ -1,5 +1,6 @@
 //! Subscriptions in the partitions of a topic: how they stand, and going elsewhere, wherever the partition is led.
 
+mod settled;
 mod sharing;
 mod skip;
 mod unused;
@@ -191,14 +192,23 @@ impl Standings {
             return self.look(group, id, with_bytes).await;
         }
         let (from_node, group, subscription) = (self.routing.own.0, group.0, id.0);
-        let request = pb::GetStandingRequest { from_node, group, subscription, with_bytes };
+        let request =
+            pb::GetStandingRequest { from_node, group, subscription, with_bytes, messages: Vec::new() };
+        Ok(self.ask_there(leader, request).await?.standing)
+    }
+
+    async fn ask_there(
+        &self,
+        leader: NodeId,
+        request: pb::GetStandingRequest,
+    ) -> Result<pb::GetStandingResponse, Unanswered> {
         let mut client = self.links.client(leader).map_err(|_| Unanswered::NotLeader(None))?;
         let answer = tokio::time::timeout(ANSWER_MAX, client.get_standing(request)).await;
         let answer = answer.map_err(|_| Unanswered::NotLeader(None))?;
         let answer = answer.map_err(|_| Unanswered::NotLeader(None))?.into_inner();
         match answer.not_leader {
             true => Err(Unanswered::NotLeader(answer.leader_node.map(NodeId))),
-            false => Ok(answer.standing),
+            false => Ok(answer),
         }
     }
 
@@ -230,8 +240,12 @@ impl Standings {
     /// Answers another node.
     pub(crate) async fn serve_standing(&self, request: &pb::GetStandingRequest) -> pb::GetStandingResponse {
         let (group, id) = (GroupId(request.group), SubscriptionId(request.subscription));
-        match self.look(group, id, request.with_bytes).await {
-            Ok(standing) => pb::GetStandingResponse { standing, ..Default::default() },
+        let found = match request.messages.is_empty() {
+            true => self.look(group, id, request.with_bytes).await.map(|standing| (standing, None)),
+            false => self.settled_here(group, id, &request.messages).await.map(|settled| (None, settled)),
+        };
+        match found {
+            Ok((standing, settled)) => pb::GetStandingResponse { standing, settled, ..Default::default() },
             Err(Unanswered::NotLeader(leader)) => pb::GetStandingResponse {
                 not_leader: true,
                 leader_node: leader.map(|node| node.0),

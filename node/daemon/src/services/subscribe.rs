@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::Stream;
-use meridian_model::{ConsumerId, NodeId, TopicName, name};
+use meridian_model::subscription::SubscriptionKind;
+use meridian_model::{ConsumerId, TopicName, name};
 use meridian_proto::requests::topic_name;
 use meridian_proto::subscription as wire;
 use meridian_proto::v1::subscribe_request::Request as Sent;
 use meridian_proto::v1::subscribe_response::Response as Answer;
-use meridian_proto::v1::subscribe_service_client::SubscribeServiceClient;
 use meridian_proto::v1::subscribe_service_server::SubscribeService;
 use meridian_proto::v1::{
     AcknowledgeRequest, AcknowledgeResponse, DeliveredRange, ErrorReason, Failure, HeldMessages,
@@ -22,10 +22,10 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::admin::subscription_settings;
 use super::answers::catch_up;
-use super::forward::{forwarded, is_forwarded};
-use super::pulling::{self, MESSAGES_MAX, Pullers, Verdict, WAIT_MAX};
+use super::forward::is_forwarded;
+use super::pulling::{MESSAGES_MAX, Pullers, Scope, Settling, Verdict, WAIT_MAX};
 use super::reading::Pages;
-use super::standing::begin_at;
+use super::standing::{Standings, begin_at};
 use super::subscribing::{
     Consumer, HEARTBEAT_EVERY, SILENCE_MAX, Selection, Subscribing, Ways, consumer_id, held_max, outgoing,
 };
@@ -43,6 +43,7 @@ pub(crate) struct Subscribe {
     pub(crate) ways: Ways,
     pub(crate) pullers: Pullers,
     pub(crate) pages: Pages,
+    pub(crate) standings: Arc<Standings>,
 }
 
 type Holds = BTreeMap<(TopicName, u32), (u64, Vec<DeliveredRange>)>;
@@ -115,13 +116,18 @@ impl Subscribe {
 }
 
 impl Subscribe {
-    /// The consumer behind a pull: of a subscription that exists, and whose messages may go to anybody.
-    async fn puller(&self, request: &PullRequest) -> Result<Consumer, Failure> {
-        let topic = topic_name(&request.topic)?;
+    /// The present life of a subscription, and its kind.
+    pub(super) async fn find(
+        &self,
+        topic: &TopicName,
+        name: &str,
+    ) -> Result<(Scope, SubscriptionKind), Failure> {
         let control = &self.ways.routing.control;
         let look = || {
             control.look(|machine| {
-                machine.subscription(&topic, &request.subscription).map(|known| known.settings.rules.kind)
+                let (known, first) =
+                    (machine.subscription(topic, name)?, machine.topic(topic)?.partitions.first()?);
+                Some((Scope { topic: first.log, subscription: known.id }, known.settings.rules.kind))
             })
         };
         let mut known = look();
@@ -131,17 +137,22 @@ impl Subscribe {
         }
         let not_ready = || Failure::new(ErrorReason::Unavailable, "this node does not know the cluster yet");
         let missing = || {
-            let why =
-                format!("topic {topic} has no subscription {:?}; create it first", request.subscription);
+            let why = format!("topic {topic} has no subscription {name:?}; create it first");
             Failure::new(ErrorReason::NotFound, why).with("field", "subscription")
         };
-        let kind = known.ok_or_else(not_ready)?.ok_or_else(missing)?;
+        known.ok_or_else(not_ready)?.ok_or_else(missing)
+    }
+
+    /// The consumer behind a pull: of a subscription that exists, and whose messages may go to anybody.
+    async fn puller(&self, request: &PullRequest) -> Result<(Scope, Consumer), Failure> {
+        let topic = topic_name(&request.topic)?;
+        let (scope, kind) = self.find(&topic, &request.subscription).await?;
         if kind.is_owned() {
             let why =
                 "what is pulled may be acked by anybody: that needs a shared or key-shared subscription";
             return Err(Failure::new(ErrorReason::OtherKind, why));
         }
-        Ok(Consumer {
+        let consumer = Consumer {
             ways: self.ways.clone(),
             topics: Selection::parse(&[topic.resource()])?,
             subscription: request.subscription.clone(),
@@ -153,63 +164,8 @@ impl Subscribe {
             partition: request.partition,
             holds: Holds::new(),
             create: None,
-        })
-    }
-
-    /// Says what is to become of messages that were pulled, at the nodes where they were pulled.
-    async fn order(
-        &self,
-        verdict: Verdict,
-        subscription: (&str, &str),
-        ack_ids: &[Bytes],
-        may_forward: bool,
-    ) -> Result<BTreeMap<u32, Failure>, Failure> {
-        let (by_node, mut refused) = pulling::named(ack_ids)?;
-        for (node, ids) in by_node {
-            if node == self.ways.links.own() {
-                refused.extend(self.pullers.order(verdict, ids).await);
-                continue;
-            }
-            let places: Vec<u32> = ids.iter().map(|(place, _)| *place).collect();
-            let there = match may_forward {
-                true => self.order_there(node, verdict, subscription, pulling::wire(&ids)).await,
-                false => None,
-            };
-            match there {
-                Some(told) => {
-                    let named = |at: u32| places.get(at as usize).copied();
-                    refused.extend(told.into_iter().filter_map(|(at, why)| Some((named(at)?, why))));
-                }
-                None => {
-                    let why = format!("the message was pulled at {node}, which cannot be reached; try again");
-                    let failure = Failure::new(ErrorReason::Unavailable, why);
-                    refused.extend(places.into_iter().map(|place| (place, failure.clone())));
-                }
-            }
-        }
-        Ok(refused)
-    }
-
-    /// The same at another node. `None`: it cannot be reached.
-    async fn order_there(
-        &self,
-        node: NodeId,
-        verdict: Verdict,
-        (topic, subscription): (&str, &str),
-        ack_ids: Vec<Bytes>,
-    ) -> Option<BTreeMap<u32, Failure>> {
-        let mut client = SubscribeServiceClient::new(self.ways.links.channel(node).ok()?);
-        let (topic, subscription) = (topic.to_owned(), subscription.to_owned());
-        let nack = match verdict {
-            Verdict::Ack => {
-                let request = AcknowledgeRequest { topic, subscription, ack_ids };
-                return Some(client.acknowledge(forwarded(request)).await.ok()?.into_inner().refused);
-            }
-            Verdict::Nack => true,
-            Verdict::Extend => false,
         };
-        let request = ModifyDeadlineRequest { topic, subscription, ack_ids, nack };
-        Some(client.modify_deadline(forwarded(request)).await.ok()?.into_inner().refused)
+        Ok((scope, consumer))
     }
 }
 
@@ -252,11 +208,11 @@ impl SubscribeService for Subscribe {
 
     async fn pull(&self, request: Request<PullRequest>) -> Result<Response<PullResponse>, Status> {
         let request = request.into_inner();
-        let consumer = self.puller(&request).await?;
+        let (scope, consumer) = self.puller(&request).await?;
         let messages_max = request.messages_max.clamp(1, MESSAGES_MAX);
         let wait = Duration::from_millis(request.wait_ms_max).clamp(WAIT_MIN, WAIT_MAX);
         let node = self.ways.links.own();
-        let messages = self.pullers.pull(node, consumer, &self.pages, (messages_max, wait)).await?;
+        let messages = self.pullers.pull((node, scope), consumer, &self.pages, (messages_max, wait)).await?;
         Ok(Response::new(PullResponse { messages }))
     }
 
@@ -266,7 +222,9 @@ impl SubscribeService for Subscribe {
     ) -> Result<Response<AcknowledgeResponse>, Status> {
         let may_forward = !is_forwarded(&request);
         let AcknowledgeRequest { topic, subscription, ack_ids } = request.into_inner();
-        let refused = self.order(Verdict::Ack, (&topic, &subscription), &ack_ids, may_forward).await?;
+        let (topic, verdict) = (topic_name(&topic)?, Verdict::Ack);
+        let refused =
+            Settling { service: self, verdict, topic, subscription, may_forward }.run(&ack_ids).await?;
         Ok(Response::new(AcknowledgeResponse { refused }))
     }
 
@@ -277,7 +235,9 @@ impl SubscribeService for Subscribe {
         let may_forward = !is_forwarded(&request);
         let ModifyDeadlineRequest { topic, subscription, ack_ids, nack } = request.into_inner();
         let verdict = if nack { Verdict::Nack } else { Verdict::Extend };
-        let refused = self.order(verdict, (&topic, &subscription), &ack_ids, may_forward).await?;
+        let topic = topic_name(&topic)?;
+        let refused =
+            Settling { service: self, verdict, topic, subscription, may_forward }.run(&ack_ids).await?;
         Ok(Response::new(ModifyDeadlineResponse { refused }))
     }
 }

@@ -1,6 +1,7 @@
 //! A region of three nodes in one process, over loopback, on disks that lose what was not synced: the stories
 //! of `guarantees.md` that need a whole region and a hand on its plugs.
 
+mod ack_outcomes;
 mod addresses;
 mod carried;
 mod clock;

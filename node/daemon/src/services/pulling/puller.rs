@@ -9,15 +9,18 @@ use meridian_model::{ConsumerId, NodeId};
 use meridian_proto::v1::subscribe_request::Request;
 use meridian_proto::v1::subscribe_response::Response;
 use meridian_proto::v1::{
-    DeliveredMessages, DeliveryEpochs, ErrorReason, Failure, PulledMessage, SubscribeAck, SubscribeExtend,
-    SubscribeHeartbeat, SubscribeNack, SubscribeRequest, SubscribeResponse,
+    DeliveredMessages, DeliveredRange, DeliveryEpochs, ErrorReason, Failure, PulledMessage, RevokeReason,
+    SourceState, SubscribeAck, SubscribeExtend, SubscribeHeartbeat, SubscribeNack, SubscribeRequest,
+    SubscribeResponse, SubscribeRevoked,
 };
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::ack_id::AckId;
+use super::ack_id::{AckId, Scope};
+use super::recent_acks::RecentAcks;
 use crate::services::subscribing::{Answered, Kept};
 
 /// How long more messages are waited for once there are some.
@@ -37,42 +40,58 @@ pub(in crate::services) enum Verdict {
     Extend,
 }
 
-/// Messages of one pull, by their places in the client's request, and where the refused ones are told.
-pub(super) struct Order {
-    pub(super) verdict: Verdict,
-    pub(super) ids: Vec<(u32, AckId)>,
-    pub(super) refused: oneshot::Sender<Vec<(u32, Failure)>>,
+impl Verdict {
+    /// The outcome where a request was sent and no answer came.
+    pub(super) fn unanswered(self) -> Failure {
+        let why = match self {
+            Self::Ack => "the answer was lost, and the ack may or may not be stored; repeat it",
+            Self::Nack => "the answer was lost, and the nack may or may not have counted as an attempt",
+            Self::Extend => "the answer was lost, and the lease may or may not be extended; repeat it",
+        };
+        Failure::new(ErrorReason::Indeterminate, why)
+    }
 }
 
-/// One order on its way: what is still to be answered.
-struct Waiting {
-    /// Places in the client's request, by the number of the consumer's request.
-    open: BTreeMap<u64, Vec<u32>>,
-    told: Vec<(u32, Failure)>,
-    refused: oneshot::Sender<Vec<(u32, Failure)>>,
+/// A verdict on one message. Each is a request of its own, because a request has one outcome.
+pub(super) struct Order {
+    pub(super) verdict: Verdict,
+    pub(super) id: AckId,
+    pub(super) outcome: oneshot::Sender<Result<(), Failure>>,
 }
 
 pub(super) struct Puller {
-    pub(super) consumer: ConsumerId,
-    pub(super) node: NodeId,
-    pub(super) requests: mpsc::Sender<Result<SubscribeRequest, Status>>,
-    pub(super) answers: Answered,
+    consumer: ConsumerId,
+    node: NodeId,
+    scope: Scope,
+    requests: mpsc::Sender<Result<SubscribeRequest, Status>>,
+    answers: Answered,
     keeper: mpsc::Sender<Kept>,
     /// By the number of the partition on this consumer's stream.
     partitions: BTreeMap<u32, u32>,
-    pulled: Vec<(AckId, PulledMessage)>,
+    /// Each with the number of its partition on the stream.
+    pulled: Vec<(u32, AckId, PulledMessage)>,
     /// Bytes that the response has room for. Zero: no further message is taken.
     room_bytes: usize,
     /// Partitions that do not know yet what is kept.
     keeping: BTreeSet<u32>,
-    waiting: Vec<Waiting>,
+    /// The messages that were taken, by partition and offset.
+    leases: BTreeMap<(u32, u64), Lease>,
+    /// Orders that wait for an answer, by the number of their request.
+    open: BTreeMap<u64, Order>,
     numbers: u64,
     over: bool,
 }
 
+struct Lease {
+    /// The number of its partition on the stream.
+    source: u32,
+    /// Why it is over. `None`: the dispatcher decides.
+    ended: Option<ErrorReason>,
+}
+
 impl Puller {
     pub(super) fn new(
-        (consumer, node): (ConsumerId, NodeId),
+        (consumer, node, scope): (ConsumerId, NodeId, Scope),
         requests: mpsc::Sender<Result<SubscribeRequest, Status>>,
         answers: Answered,
         keeper: mpsc::Sender<Kept>,
@@ -80,6 +99,7 @@ impl Puller {
         Self {
             consumer,
             node,
+            scope,
             requests,
             answers,
             keeper,
@@ -87,7 +107,8 @@ impl Puller {
             pulled: Vec::new(),
             room_bytes: RESPONSE_BYTES_MAX,
             keeping: BTreeSet::new(),
-            waiting: Vec::new(),
+            leases: BTreeMap::new(),
+            open: BTreeMap::new(),
             numbers: 0,
             over: false,
         }
@@ -118,73 +139,86 @@ impl Puller {
         self.pulled.truncate(messages_max);
         self.room_bytes = 0;
         let mut kept = Kept::new();
-        self.pulled.iter().for_each(|(id, _)| kept.entry(id.source).or_default().push(id.range()));
+        self.pulled.iter().for_each(|(source, id, _)| kept.entry(*source).or_default().push(id.range()));
         self.keeping = kept.keys().copied().collect();
         if !kept.is_empty() {
             self.over |= self.keeper.send(kept).await.is_err();
         }
-        Ok(std::mem::take(&mut self.pulled).into_iter().map(|(_, message)| message).collect())
+        Ok(std::mem::take(&mut self.pulled).into_iter().map(|(.., message)| message).collect())
     }
 
-    /// Does what the client orders, until nothing is held any more.
-    pub(super) async fn serve(mut self, mut orders: mpsc::Receiver<Order>) {
+    /// Does what the client orders, until nothing is held any more. Confirmed acks are recorded in `acked`.
+    pub(super) async fn serve(mut self, mut orders: mpsc::Receiver<Order>, acked: &Mutex<RecentAcks>) {
         let mut heartbeat = tokio::time::interval(HEARTBEAT_EVERY);
         let kept_by = Instant::now() + KEEPING_MAX;
+        // Answers are taken while a request waits for room: the consumer's task may itself wait for room to answer.
+        let (requests, mut unsent) = (self.requests.clone(), None);
         while !self.over {
             let is_kept = self.keeping.is_empty();
             tokio::select! {
-                answer = self.answers.recv() => match answer {
-                    Some(Ok(SubscribeResponse { response: Some(response) })) => self.hear(response),
-                    Some(Ok(_)) => {}
+                answer = self.answers.recv() => match answer.map(|answer| answer.map(|answer| answer.response)) {
+                    Some(Ok(Some(Response::Confirmed(frame)))) => {
+                        frame.requests.into_iter().for_each(|request| self.confirmed(request, acked));
+                    }
+                    Some(Ok(Some(response))) => self.hear(response),
+                    Some(Ok(None)) => {}
                     Some(Err(_)) | None => self.over = true,
                 },
                 () = tokio::time::sleep_until(kept_by), if !is_kept => self.keeping.clear(),
-                order = orders.recv(), if is_kept => match order {
-                    Some(order) => self.order(order).await,
+                order = orders.recv(), if is_kept && unsent.is_none() => match order {
+                    Some(order) => unsent = self.request(order),
                     None => self.over = true,
                 },
-                _ = heartbeat.tick() => self.say(Request::Heartbeat(SubscribeHeartbeat {})).await,
+                room = requests.reserve(), if unsent.is_some() => match room {
+                    Ok(room) => room.send(Ok(SubscribeRequest { request: unsent.take() })),
+                    Err(_) => self.over = true,
+                },
+                _ = heartbeat.tick(), if unsent.is_none() => unsent = Some(Request::Heartbeat(SubscribeHeartbeat {})),
             }
         }
-        for waiting in self.waiting {
-            let mut told = waiting.told;
-            let unknown = || Failure::new(ErrorReason::Unavailable, "the answer was lost; say it again");
-            told.extend(waiting.open.into_values().flatten().map(|place| (place, unknown())));
+        for order in self.open.into_values() {
             // The client may have gone.
-            let _ = waiting.refused.send(told);
+            let _ = order.outcome.send(Err(order.verdict.unanswered()));
         }
     }
 
-    async fn say(&mut self, request: Request) {
-        let said = self.requests.send(Ok(SubscribeRequest { request: Some(request) })).await;
-        self.over |= said.is_err();
-    }
-
-    async fn order(&mut self, order: Order) {
-        // By partition and epochs: what was delivered together is said together.
-        let key = |id: &AckId| {
-            let DeliveryEpochs { dispatch, owner, seek } = id.epochs;
-            (id.source, dispatch, owner, seek)
+    /// The request for an order. `None`: the lease is known to be over, and the order is refused.
+    fn request(&mut self, order: Order) -> Option<Request> {
+        let id = order.id;
+        let source = match self.leases.get(&(id.partition, id.offset)) {
+            Some(Lease { source, ended: None }) => *source,
+            over => {
+                let reason = over.and_then(|lease| lease.ended).unwrap_or(ErrorReason::NotHeld);
+                let why = format!("message {} is no longer held under this id", id.offset);
+                // The client may have gone.
+                let _ = order.outcome.send(Err(Failure::new(reason, why)));
+                return None;
+            }
         };
-        let mut groups: BTreeMap<_, Vec<(u32, AckId)>> = BTreeMap::new();
-        order.ids.into_iter().for_each(|(place, id)| groups.entry(key(&id)).or_default().push((place, id)));
-        let mut waiting = Waiting { open: BTreeMap::new(), told: Vec::new(), refused: order.refused };
-        for ((source, dispatch, owner, seek), ids) in groups {
-            self.numbers += 1;
-            let (request, epochs) = (self.numbers, Some(DeliveryEpochs { dispatch, owner, seek }));
-            waiting.open.insert(request, ids.iter().map(|(place, _)| *place).collect());
-            let ranges = ids.iter().map(|(_, id)| id.range()).collect();
-            self.say(match order.verdict {
-                Verdict::Ack => {
-                    Request::Ack(SubscribeAck { request, source, epochs, ranges, cumulative: None })
-                }
-                Verdict::Nack => Request::Nack(SubscribeNack { request, source, epochs, ranges }),
-                Verdict::Extend => Request::Extend(SubscribeExtend { request, source, epochs, ranges }),
-            })
-            .await;
+        self.numbers += 1;
+        // Subscriptions that can be pulled from have no owners.
+        let epochs = Some(DeliveryEpochs { dispatch: id.dispatch_epoch, owner: 0, seek: id.seek_epoch });
+        let (request, ranges, verdict) = (self.numbers, vec![id.range()], order.verdict);
+        self.open.insert(request, order);
+        Some(match verdict {
+            Verdict::Ack => Request::Ack(SubscribeAck { request, source, epochs, ranges, cumulative: None }),
+            Verdict::Nack => Request::Nack(SubscribeNack { request, source, epochs, ranges }),
+            Verdict::Extend => Request::Extend(SubscribeExtend { request, source, epochs, ranges }),
+        })
+    }
+
+    fn confirmed(&mut self, request: u64, acked: &Mutex<RecentAcks>) {
+        let Some(Order { verdict, id, outcome }) = self.open.remove(&request) else { return };
+        match verdict {
+            Verdict::Ack => {
+                acked.lock().insert(&id);
+                self.end_leases(id.partition, &id.range(), ErrorReason::NotHeld);
+            }
+            Verdict::Nack => self.end_leases(id.partition, &id.range(), ErrorReason::LeaseEnded),
+            Verdict::Extend => {}
         }
-        self.waiting.push(waiting);
-        self.answer_done();
+        // The client may have gone.
+        let _ = outcome.send(Ok(()));
     }
 
     fn hear(&mut self, response: Response) {
@@ -192,16 +226,42 @@ impl Puller {
             Response::Source(source) => {
                 self.keeping.remove(&source.source);
                 self.partitions.insert(source.source, source.partition);
+                if source.state() == SourceState::Ended {
+                    // The subscription was deleted. Messages of a later one of its name are outside of the scope.
+                    self.room_bytes = 0;
+                }
             }
             Response::Messages(frame) => self.take(frame),
-            Response::Confirmed(frame) => {
-                frame.requests.iter().for_each(|request| self.answered(*request, None));
+            Response::Refused(frame) => {
+                if let Some(order) = self.open.remove(&frame.request) {
+                    // The client may have gone.
+                    let _ = order.outcome.send(Err(frame.failure.unwrap_or_default()));
+                }
             }
-            Response::Refused(frame) => self.answered(frame.request, frame.failure),
+            Response::Revoked(frame) => self.revoked(&frame),
             Response::Drained(_) => self.over = true,
             _ => {}
         }
-        self.answer_done();
+    }
+
+    fn revoked(&mut self, frame: &SubscribeRevoked) {
+        let reason = match frame.reason() {
+            RevokeReason::LeaseEnded => ErrorReason::LeaseEnded,
+            RevokeReason::Sought => ErrorReason::StaleDelivery,
+            RevokeReason::Settled | RevokeReason::Trimmed => ErrorReason::NotHeld,
+            // A later dispatcher still takes an ack of it.
+            RevokeReason::NotKept | RevokeReason::Unspecified => return,
+        };
+        let Some(partition) = self.partitions.get(&frame.source).copied() else { return };
+        frame.ranges.iter().for_each(|range| self.end_leases(partition, range, reason));
+    }
+
+    fn end_leases(&mut self, partition: u32, range: &DeliveredRange, reason: ErrorReason) {
+        for (_, lease) in
+            self.leases.range_mut((partition, range.from)..(partition, range.to.max(range.from)))
+        {
+            lease.ended = Some(reason);
+        }
     }
 
     fn take(&mut self, frame: DeliveredMessages) {
@@ -212,12 +272,15 @@ impl Puller {
             let id = AckId {
                 consumer: self.consumer,
                 node: self.node,
-                source: frame.source,
-                epochs,
+                partition,
                 offset,
                 deliver_at_ms: message.deliver_at_ms,
+                dispatch_epoch: epochs.dispatch,
+                seek_epoch: epochs.seek,
+                checksum: 0,
             };
-            let pulled = PulledMessage { ack_id: id.encode(), partition, message: Some(message) };
+            let pulled =
+                PulledMessage { ack_id: id.within(self.scope).encode(), partition, message: Some(message) };
             let Some(left) = self.room_bytes.checked_sub(pulled.encoded_len() + MESSAGE_OVERHEAD_BYTES)
             else {
                 // A smaller message behind this one must not overtake it: they may have the same key.
@@ -225,31 +288,16 @@ impl Puller {
                 return;
             };
             self.room_bytes = left;
-            self.pulled.push((id, pulled));
-        }
-    }
-
-    fn answered(&mut self, request: u64, failure: Option<Failure>) {
-        for waiting in &mut self.waiting {
-            if let Some(places) = waiting.open.remove(&request)
-                && let Some(failure) = &failure
-            {
-                waiting.told.extend(places.into_iter().map(|place| (place, failure.clone())));
-            }
-        }
-    }
-
-    fn answer_done(&mut self) {
-        for done in self.waiting.extract_if(.., |waiting| waiting.open.is_empty()) {
-            // The client may have gone.
-            let _ = done.refused.send(done.told);
+            self.leases.insert((partition, offset), Lease { source: frame.source, ended: None });
+            self.pulled.push((frame.source, id, pulled));
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use meridian_proto::v1::{DeliveredMessage, DeliveredRange, PullResponse, StoredMessage};
+    use meridian_model::{LogId, SubscriptionId};
+    use meridian_proto::v1::{DeliveredMessage, PullResponse, StoredMessage};
 
     use super::*;
     use crate::services::reading::Pages;
@@ -259,7 +307,8 @@ mod tests {
     async fn pull_keeps_only_the_messages_that_fit_into_a_response() {
         let (answers, answered) = outgoing(Pages::new(1 << 30), 16);
         let ((requests, _asked), (keeper, mut keeps)) = (mpsc::channel(1), mpsc::channel(1));
-        let mut puller = Puller::new((ConsumerId([1; 16]), NodeId(1)), requests, answered, keeper);
+        let scope = Scope { topic: LogId::from_u128(1), subscription: SubscriptionId(1) };
+        let mut puller = Puller::new((ConsumerId([1; 16]), NodeId(1), scope), requests, answered, keeper);
         for (offset, bytes) in (0..).zip([1 << 20, 1 << 20, 1 << 20, 1 << 20, 1]) {
             let message = Some(StoredMessage { offset, body: vec![0; bytes].into(), ..Default::default() });
             let messages = vec![DeliveredMessage { message, ..Default::default() }];

@@ -1,0 +1,185 @@
+//! One `Acknowledge` or `ModifyDeadline` call: checks its ids, takes each to the node that gave it out, and reports an
+//! outcome for each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use meridian_model::{NodeId, TopicName};
+use meridian_proto::internal::SettledMessages;
+use meridian_proto::v1::subscribe_service_client::SubscribeServiceClient;
+use meridian_proto::v1::{AcknowledgeRequest, DeliveredRange, ErrorReason, Failure, ModifyDeadlineRequest};
+
+use super::ack_id::{AckId, Scope};
+use super::puller::Verdict;
+use crate::arrival::never_sent;
+use crate::services::answers::catch_up;
+use crate::services::forward::forwarded;
+use crate::services::subscribe::Subscribe;
+
+/// Messages that one call may name.
+const NAMED_MAX: usize = 4_096;
+/// How long the node that gave out an id may take to answer.
+const FORWARD_MAX: Duration = Duration::from_secs(10);
+
+/// The ids that are refused. All others took effect.
+type Refused = BTreeMap<AckId, Failure>;
+
+/// One call.
+pub(in crate::services) struct Settling<'a> {
+    pub(in crate::services) service: &'a Subscribe,
+    pub(in crate::services) verdict: Verdict,
+    pub(in crate::services) topic: TopicName,
+    pub(in crate::services) subscription: String,
+    pub(in crate::services) may_forward: bool,
+}
+
+impl Settling<'_> {
+    /// Returns the refused ids by their index in `ack_ids`. After an error no id took effect.
+    pub(in crate::services) async fn run(self, ack_ids: &[Bytes]) -> Result<BTreeMap<u32, Failure>, Failure> {
+        if ack_ids.len() > NAMED_MAX {
+            let why = format!("{} are named, at most {NAMED_MAX} may be", ack_ids.len());
+            return Err(Failure::invalid("ack_ids", why));
+        }
+        let ids: Vec<Option<AckId>> = ack_ids.iter().map(|id| AckId::decode(id)).collect();
+        let scope = self.scope(&ids).await?;
+        let (mut by_node, mut refused) = (BTreeMap::<NodeId, Vec<AckId>>::new(), Refused::new());
+        // An id that is named twice takes effect once.
+        for id in ids.iter().flatten().copied().collect::<BTreeSet<_>>() {
+            if id.is_outside(scope) {
+                let (topic, name) = (&self.topic, &self.subscription);
+                let why = format!("not an id that Pull gave out for subscription {name:?} of topic {topic}");
+                refused.insert(id, Failure::invalid("ack_ids", why));
+            } else {
+                by_node.entry(id.node).or_default().push(id);
+            }
+        }
+        let at_nodes = by_node.into_iter().map(|(node, ids)| self.at_node(node, scope, ids));
+        refused.extend(join_all(at_nodes).await.into_iter().flatten());
+        let outcome = |id: &Option<AckId>| match id {
+            Some(id) => refused.get(id).cloned(),
+            None => Some(Failure::invalid("ack_ids", "not an id that Pull gave out")),
+        };
+        Ok((0..).zip(&ids).filter_map(|(index, id)| Some((index, outcome(id)?))).collect())
+    }
+
+    /// The subscription that the call names. An id outside of it may be of a later life that this node has not heard of.
+    async fn scope(&self, ids: &[Option<AckId>]) -> Result<Scope, Failure> {
+        let (scope, _) = self.service.find(&self.topic, &self.subscription).await?;
+        if !ids.iter().flatten().any(|id| id.is_outside(scope)) {
+            return Ok(scope);
+        }
+        catch_up(&self.service.ways.routing.control).await?;
+        Ok(self.service.find(&self.topic, &self.subscription).await?.0)
+    }
+
+    async fn at_node(&self, node: NodeId, scope: Scope, ids: Vec<AckId>) -> Refused {
+        let refused: Refused = if node == self.service.ways.links.own() {
+            let orders = ids.iter().map(|id| self.service.pullers.order(self.verdict, *id));
+            let outcomes = join_all(orders).await;
+            ids.into_iter().zip(outcomes).filter_map(|(id, outcome)| Some((id, outcome.err()?))).collect()
+        } else {
+            match self.forward(node, &ids).await {
+                Ok(refused) => return refused,
+                Err(failure) => ids.into_iter().map(|id| (id, failure.clone())).collect(),
+            }
+        };
+        match self.verdict {
+            Verdict::Ack => self.verify(scope, refused).await,
+            Verdict::Nack | Verdict::Extend => refused,
+        }
+    }
+
+    /// The outcomes at another node. An error holds for every id.
+    async fn forward(&self, node: NodeId, ids: &[AckId]) -> Result<Refused, Failure> {
+        let unreachable = || {
+            let why = format!("the message was pulled at {node}, which cannot be reached; try again");
+            Failure::new(ErrorReason::Unavailable, why)
+        };
+        let channel = self.service.ways.links.channel(node).ok().filter(|_| self.may_forward);
+        let mut client = SubscribeServiceClient::new(channel.ok_or_else(unreachable)?);
+        let (topic, subscription) = (self.topic.resource(), self.subscription.clone());
+        let (verdict, ack_ids) = (self.verdict, ids.iter().map(AckId::encode).collect());
+        let call = async move {
+            if verdict == Verdict::Ack {
+                let request = AcknowledgeRequest { topic, subscription, ack_ids };
+                return client
+                    .acknowledge(forwarded(request))
+                    .await
+                    .map(|answer| answer.into_inner().refused);
+            }
+            let request =
+                ModifyDeadlineRequest { topic, subscription, ack_ids, nack: verdict == Verdict::Nack };
+            client.modify_deadline(forwarded(request)).await.map(|answer| answer.into_inner().refused)
+        };
+        match tokio::time::timeout(FORWARD_MAX, call).await {
+            Ok(Ok(refused)) => {
+                let by_id = |(index, failure): (u32, Failure)| Some((*ids.get(index as usize)?, failure));
+                Ok(refused.into_iter().filter_map(by_id).collect())
+            }
+            Ok(Err(status)) if never_sent(&status) => Err(unreachable()),
+            Ok(Err(status)) => Err(Failure::told_by(&status).unwrap_or_else(|| verdict.unanswered())),
+            Err(_) => Err(verdict.unanswered()),
+        }
+    }
+
+    /// Compares refused acks with what the partitions have stored: they may be repetitions, or their answer was lost.
+    async fn verify(&self, scope: Scope, refused: Refused) -> Refused {
+        let (checked, mut left): (Refused, Refused) =
+            refused.into_iter().partition(|(id, _)| id.has_checksum());
+        let mut by_partition = BTreeMap::<u32, Vec<(AckId, Failure)>>::new();
+        for (id, failure) in checked {
+            by_partition.entry(id.partition).or_default().push((id, failure));
+        }
+        let partitions =
+            by_partition.into_iter().map(|(partition, acks)| self.verify_in(scope, partition, acks));
+        left.extend(join_all(partitions).await.into_iter().flatten());
+        left
+    }
+
+    async fn verify_in(&self, scope: Scope, partition: u32, acks: Vec<(AckId, Failure)>) -> Refused {
+        let messages: Vec<DeliveredRange> = acks.iter().map(|(id, _)| id.range()).collect();
+        let stored =
+            self.service.standings.settled(&self.topic, partition, scope.subscription, &messages).await;
+        let recent = self.service.pullers.acked.lock();
+        let outcomes = acks.into_iter().enumerate().filter_map(|(index, (id, refusal))| {
+            let was_acked = recent.contains(&id);
+            let outcome = match &stored {
+                Ok(Some(stored)) => by_stored(stored, index, &id, was_acked, refusal),
+                _ if was_acked => Ok(()),
+                Ok(None) => Err(refusal),
+                Err(_) if refusal.retryable => Err(Verdict::Ack.unanswered()),
+                Err(unasked) => Err(unasked.clone()),
+            };
+            Some((id, outcome.err()?))
+        });
+        outcomes.collect()
+    }
+}
+
+/// The outcome of a refused ack, which is the `index`th message of `stored`.
+fn by_stored(
+    stored: &SettledMessages,
+    index: usize,
+    id: &AckId,
+    was_acked: bool,
+    refusal: Failure,
+) -> Result<(), Failure> {
+    if stored.seek_epoch != id.seek_epoch {
+        let why = format!("the subscription was moved since message {} was pulled", id.offset);
+        return Err(Failure::new(ErrorReason::StaleDelivery, why).with("current", stored.seek_epoch));
+    }
+    if stored.settled.get(index) != Some(&true) {
+        return Err(refusal);
+    }
+    if was_acked || stored.only_acks {
+        return Ok(());
+    }
+    let why = format!(
+        "message {} is not delivered again, but no ack under this id is known: it may have been dead-lettered, or \
+         have expired",
+        id.offset
+    );
+    Err(Failure::new(if refusal.retryable { ErrorReason::Indeterminate } else { refusal.reason() }, why))
+}
