@@ -2684,7 +2684,8 @@ pub struct SubscribeConfirmed {
     #[prost(uint64, repeated, tag = "1")]
     pub requests: ::prost::alloc::vec::Vec<u64>,
 }
-/// What was said is refused; nothing of it is in force.
+/// What was said is refused; nothing of it is in force. Excepted are a cumulative ack, and an ack of messages that an
+/// earlier leader delivered: these may have taken effect in part, and may be repeated.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscribeRefused {
     #[prost(uint64, tag = "1")]

@@ -138,6 +138,20 @@ fn acks_of_what_is_not_held_are_refused() {
     stage.asked();
 }
 
+#[test]
+fn request_with_one_message_that_is_not_held_has_no_effect() {
+    let (mut stage, deliveries) = Stage::begun(SubscriptionKind::Shared);
+    let (under, bad) = (deliveries[0].under, Place::main(Offset(4)));
+    let places = vec![deliveries[0].place, bad, deliveries[1].place];
+    let said = Said { consumer: ALICE, request: 7, under, about: places.clone() };
+    let ack = Said { consumer: ALICE, request: 7, under, about: places.into_iter().map(one).collect() };
+    for event in [Event::Extend(said.clone()), Event::Nack(said), Event::Ack(ack)] {
+        stage.tell(event);
+        assert_eq!(stage.refused(), Refusal::NotHeld { offset: bad.offset });
+        assert!(!stage.done.contains(&Action::Confirm { consumer: ALICE, request: 7 }), "{:?}", stage.done);
+    }
+}
+
 /// A message stands in one lane: named in the other one it is not held.
 #[test]
 fn what_is_named_in_the_wrong_lane_is_refused() {

@@ -19,6 +19,12 @@ struct Speaker {
 impl Dispatcher {
     pub(in crate::subscription) fn acked(&mut self, said: Said<Vec<DelayedRange>>, out: &mut Vec<Action>) {
         let Some(mut speaker) = self.speaker(&said, out) else { return };
+        // An ack from an earlier dispatch is taken whoever holds the message by now.
+        if !speaker.late
+            && let Err(refusal) = said.about.iter().try_for_each(|range| self.may_ack(speaker.seat, *range))
+        {
+            return refuse(&said, refusal, out);
+        }
         for range in &said.about {
             self.ack_range(&mut speaker, *range, &said, out);
         }
@@ -68,38 +74,74 @@ impl Dispatcher {
 
     pub(in crate::subscription) fn nacked(&mut self, said: Said<Vec<Place>>, out: &mut Vec<Action>) {
         let Some(mut speaker) = self.speaker(&said, out) else { return };
+        if let Err(refusal) = self.has_all(speaker.seat, &said.about) {
+            return refuse(&said, refusal, out);
+        }
+        // A message that is named twice is no longer held the second time.
         for place in said.about.iter().copied() {
             if self.holds(speaker.seat, place) {
                 self.fail(place.offset);
             } else if self.claims.get(place) == Some(speaker.seat) {
                 self.fail_unread(place, speaker.seat);
-            } else {
-                refuse(&said, self.why_not_held(place, speaker.seat), out);
-                continue;
             }
-            speaker.heeded = true;
         }
+        speaker.heeded = !said.about.is_empty();
         self.heed(speaker);
     }
 
-    /// Confirmed at once, if something came of it: leases are known to nobody else.
+    /// Confirmed at once: leases are known to nobody else.
     pub(in crate::subscription) fn extended(&mut self, said: &Said<Vec<Place>>, out: &mut Vec<Action>) {
-        let Some(mut speaker) = self.speaker(said, out) else { return };
+        let Some(speaker) = self.speaker(said, out) else { return };
+        if let Err(refusal) = self.has_all(speaker.seat, &said.about) {
+            return refuse(said, refusal, out);
+        }
         let until = self.now.plus_ms(self.rules.lease_ms);
         for place in said.about.iter().copied() {
             if self.holds(speaker.seat, place) {
                 self.leases.extend(place.offset, until);
-            } else if self.claims.get(place) == Some(speaker.seat) {
-                self.claims.extend(place, until);
             } else {
-                refuse(said, self.why_not_held(place, speaker.seat), out);
-                continue;
+                self.claims.extend(place, until);
             }
-            speaker.heeded = true;
         }
-        if speaker.heeded {
+        if !said.about.is_empty() {
             out.push(Action::Confirm { consumer: said.consumer, request: said.request });
         }
+    }
+
+    /// Checks that a consumer holds or claims each of these messages. A request has one answer, so it is checked as a whole
+    /// before any of it takes effect.
+    fn has_all(&self, seat: Seat, places: &[Place]) -> Result<(), Refusal> {
+        let has = |place: Place| self.holds(seat, place) || self.claims.get(place) == Some(seat);
+        places.iter().find(|place| !has(**place)).map_or(Ok(()), |place| Err(self.why_not_held(*place, seat)))
+    }
+
+    /// Checks that each of these messages is held by the consumer, or known to be acked.
+    fn may_ack(&self, seat: Seat, places: DelayedRange) -> Result<(), Refusal> {
+        let DelayedRange { deliver_at, range } = places;
+        let acked = |from: Offset, to: Offset| {
+            let unknown =
+                if from < to { self.known.absent_in(OffsetRange::new(from, to)) } else { Vec::new() };
+            let Some(offset) = unknown.first().map(|unknown| unknown.from) else { return Ok(()) };
+            let is_loose =
+                self.redelivery.get(offset).is_some_and(|loose| loose.message.deliver_at == deliver_at);
+            Err(if is_loose {
+                self.why_not_held(Place { deliver_at, offset }, seat)
+            } else {
+                Refusal::NotHeld { offset }
+            })
+        };
+        let mut at = range.from;
+        for held in
+            self.leases.within(range.from, range.to).filter(|held| held.message.deliver_at == deliver_at)
+        {
+            let offset = held.message.offset;
+            acked(at, offset)?;
+            if held.seat != seat && !planted!(AcksForeign) {
+                return Err(Refusal::Foreign { offset });
+            }
+            at = offset.plus(1);
+        }
+        acked(at, range.to)
     }
 
     fn holds(&self, seat: Seat, place: Place) -> bool {
@@ -168,15 +210,11 @@ impl Dispatcher {
                 continue;
             }
             at = offset.plus(1);
-            if seat == speaker.seat || speaker.late || planted!(AcksForeign) {
-                if seat != speaker.seat {
-                    self.revoke(seat, Place { deliver_at, offset }, Revoked::Settled, out);
-                }
-                self.settle_held(offset);
-                speaker.heeded = true;
-            } else {
-                refuse(said, Refusal::Foreign { offset }, out);
+            if seat != speaker.seat {
+                self.revoke(seat, Place { deliver_at, offset }, Revoked::Settled, out);
             }
+            self.settle_held(offset);
+            speaker.heeded = true;
         }
     }
 

@@ -40,7 +40,12 @@ fn said<T>(number: usize, under: Epochs, about: T, sent: Sent, world: &mut World
     Said { consumer: client.id, request: client.requests, under, about }
 }
 
-/// Which of these a consumer got through with, by what was refused.
+/// A request that is refused has no effect.
+fn all_or_none(offsets: &[u64], request: u64, refusals: &[(ConsumerId, Option<u64>, Refusal)]) -> Vec<u64> {
+    if refusals.iter().any(|(_, of, _)| *of == Some(request)) { Vec::new() } else { offsets.to_vec() }
+}
+
+/// Which messages of a late ack were taken, by what was refused.
 fn heeded(offsets: &[u64], request: u64, refusals: &[(ConsumerId, Option<u64>, Refusal)]) -> Vec<u64> {
     let refused = refusals.iter().filter(|(_, of, _)| *of == Some(request)).map(|(.., refusal)| refusal);
     let (mut left, mut all) = (offsets.to_vec(), true);
@@ -70,7 +75,8 @@ pub(super) fn ack(
     let said = said(number, under, ranges, Sent { seek_epoch: under.seek, ..Sent::default() }, world);
     let (request, late) = (said.request, under.dispatch < world.dispatcher.epochs().dispatch);
     world.tell_about(Event::Ack(said), |world, refusals| {
-        let heeded = heeded(offsets, request, refusals);
+        let heeded =
+            if late { heeded(offsets, request, refusals) } else { all_or_none(offsets, request, refusals) };
         if late && !heeded.is_empty() {
             world.met.met(Met::LateAckTaken);
         }
@@ -132,7 +138,7 @@ fn nack(number: usize, under: Epochs, offsets: &[u64], world: &mut World<'_>) ->
     let said = said(number, under, about, Sent { seek_epoch: under.seek, ..Sent::default() }, world);
     let request = said.request;
     world.tell_about(Event::Nack(said), |world, refusals| {
-        let heeded = heeded(offsets, request, refusals);
+        let heeded = all_or_none(offsets, request, refusals);
         let count = |offset: &u64| world.replica.attempts(*offset).count;
         let nacked: Vec<(u64, u32)> = heeded.iter().map(|offset| (*offset, count(offset))).collect();
         heeded.iter().for_each(|offset| world.judge.released(*offset, true));
@@ -152,7 +158,7 @@ fn extend(number: usize, under: Epochs, offsets: &[u64], world: &mut World<'_>) 
     let (request, id) = (said.request, said.consumer);
     let until = world.now + world.replica.rules.lease_ms;
     world.tell_about(Event::Extend(said), |world, refusals| {
-        for offset in heeded(offsets, request, refusals) {
+        for offset in all_or_none(offsets, request, refusals) {
             world.judge.held.insert(offset, (id, until));
         }
     })
