@@ -10,6 +10,7 @@ mod leaving;
 mod outbound;
 mod rate;
 mod seeding;
+mod settings;
 mod shipping;
 mod standing;
 mod task;

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use meridian_commitlog::{OriginsError, ReadOrigin};
-use meridian_geo_protocol::link::{
-    Action as LinkAction, Backoff, Event as LinkEvent, Heartbeat, LinkState, STALL_MS,
-};
+use meridian_geo_protocol::link::{Action as LinkAction, Backoff, Event as LinkEvent, Heartbeat, STALL_MS};
 use meridian_geo_protocol::shipper::{Event, Reading};
 use meridian_geo_protocol::{Frame, Link as Watchdog, Refused, RouteEpoch, StallReason};
 use meridian_model::link::{Link, ShipFrom};
@@ -30,8 +28,6 @@ const BEAT_MS: u64 = 1_000;
 const BEATS_MAX: usize = 1_024;
 /// Messages that wait, above which no heartbeat is added.
 const BEATS_WAITING_MAX: usize = 64;
-/// What the cap of a link lets pass at once after a pause: what so many milliseconds bring.
-const CAP_BURST_MS: u64 = 1_000;
 /// Messages that wait, above which nothing is told of tenants and acks.
 const TELLS_WAITING_MAX: usize = 64;
 
@@ -103,7 +99,7 @@ pub(super) struct Outbound {
     pub(super) held: usize,
     pub(super) welcomed: bool,
     welcome_by: Option<u64>,
-    dials: usize,
+    pub(super) dials: usize,
     pub(super) endpoint: Option<String>,
     /// Why the stream does not come about.
     pub(super) trouble: Option<(Option<StallReason>, String)>,
@@ -155,27 +151,6 @@ impl Outbound {
         };
         outbound.linked(now_ms, link, nodes);
         outbound
-    }
-
-    /// An operator says something else of the link.
-    pub(super) fn linked(&mut self, now_ms: u64, link: Link, nodes: u32) {
-        let share = link.bytes_per_second.map(|bytes| bytes / u64::from(nodes.max(1)));
-        match (&mut self.bucket, share) {
-            (Some(bucket), Some(share)) => bucket.set_rate(share, now_ms),
-            (bucket, share) => *bucket = share.map(|share| Bucket::new(share, CAP_BURST_MS, now_ms)),
-        }
-        let (was, changed) = (self.link.paused, self.link.version != link.version);
-        self.link = link;
-        if self.link.paused {
-            self.guard(now_ms, LinkEvent::Pause);
-        } else if was || (changed && self.watchdog.state() == LinkState::Diverged) {
-            let logs =
-                self.lanes.values().map(|lane| ((lane.wanted.group, lane.wanted.log), lane.wanted.clone()));
-            let logs = logs.collect();
-            self.wanted(now_ms, WantedLogs::new());
-            self.wanted(now_ms, logs);
-            self.guard(now_ms, LinkEvent::Resume);
-        }
     }
 
     /// Takes what happened.
@@ -333,7 +308,7 @@ impl Outbound {
         self.guard(now_ms, if asked { LinkEvent::Synced } else { LinkEvent::Progress { outstanding } });
     }
 
-    fn wanted(&mut self, now_ms: u64, logs: WantedLogs) {
+    pub(super) fn wanted(&mut self, now_ms: u64, logs: WantedLogs) {
         let stays = |key: &(GroupId, LogId), number: &u32| match (logs.get(key), self.lanes.get(number)) {
             // What leaves, or comes back, begins anew.
             (Some(wanted), Some(lane)) => *wanted == lane.wanted || !(wanted.leaves || lane.wanted.leaves),

@@ -4,7 +4,7 @@ use meridian_commitlog::{OriginsError, ReadOrigin};
 use meridian_geo_protocol::link::Event as LinkEvent;
 use meridian_geo_protocol::shipper::{Action, Event, Reading, ShipperConfig, Stopped};
 use meridian_geo_protocol::{Frame, Shipper, StallReason};
-use meridian_model::link::ShipFrom;
+use meridian_model::link::{Link, ShipFrom};
 use meridian_model::{Head, Offset};
 
 use super::lane::{Lane, Queued, WantsRead};
@@ -22,6 +22,12 @@ const READ_BYTES: usize = 1024 * 1024;
 const FRAME_BYTES: (usize, usize) = (16 * 1024, 1024 * 1024);
 /// Larger frames are compressed where that delays nobody.
 const PACKED_APART_BYTES: usize = 32 * 1024;
+
+/// The frame size that fits a link's bandwidth cap.
+pub(super) fn frame_bytes(link: &Link) -> usize {
+    let cap = link.bytes_per_second.map_or(usize::MAX, |cap| cap as usize);
+    cap.clamp(FRAME_BYTES.0, FRAME_BYTES.1)
+}
 
 impl Outbound {
     /// Begins to ship a log, or goes on after it stood still.
@@ -71,13 +77,12 @@ impl Outbound {
             return self.guard(now_ms, LinkEvent::Diverged);
         }
         lane.end = end;
-        let cap = self.link.bytes_per_second.map_or(usize::MAX, |cap| cap as usize);
         let config = ShipperConfig {
             log: lane.wanted.log,
             destination: self.link.region.clone(),
             begin,
             window_bytes: LANE_BYTES,
-            frame_bytes: cap.clamp(FRAME_BYTES.0, FRAME_BYTES.1),
+            frame_bytes: frame_bytes(&self.link),
             relays: lane.wanted.relays || lane.wanted.sealed_at.is_some(),
         };
         self.sessions += 1 << 32;

@@ -5,6 +5,7 @@ mod entrance;
 mod peers;
 mod rerouting;
 mod schedules;
+mod settings;
 mod stalls;
 mod stories;
 mod world;

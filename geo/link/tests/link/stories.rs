@@ -9,13 +9,13 @@ use meridian_geo_protocol::link::LinkState;
 use meridian_model::link::{NamespaceRegions, ShipFrom};
 use meridian_model::{Offset, RegionSet, UnixMs};
 
-fn two() -> World {
+pub(crate) fn two() -> World {
     let mut world = World::new(1, &["a", "b"], 2, None);
     world.create(&place(0));
     world
 }
 
-async fn publish(world: &mut World, count: u64) -> Vec<String> {
+pub(crate) async fn publish(world: &mut World, count: u64) -> Vec<String> {
     let everywhere = world.everywhere();
     let mut texts = Vec::new();
     for _ in 0..count {
@@ -24,7 +24,7 @@ async fn publish(world: &mut World, count: u64) -> Vec<String> {
     texts
 }
 
-fn change_link(world: &mut World, change: impl FnOnce(&mut meridian_model::link::Link)) {
+pub(crate) fn change_link(world: &mut World, change: impl FnOnce(&mut meridian_model::link::Link)) {
     world.at("a").direct(|regions| {
         let link = regions.links.get_mut(&region("b")).expect("a link");
         change(link);
@@ -32,7 +32,7 @@ fn change_link(world: &mut World, change: impl FnOnce(&mut meridian_model::link:
     });
 }
 
-fn covered(world: &World) -> u64 {
+pub(crate) fn covered(world: &World) -> u64 {
     world.covered("b", "a", &place(0))
 }
 

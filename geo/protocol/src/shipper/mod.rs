@@ -106,6 +106,11 @@ impl Shipper {
         !matches!(self.phase, Phase::Stopped | Phase::Disconnected)
     }
 
+    /// Changes [`ShipperConfig::frame_bytes`] for the frames that are packed from now on.
+    pub fn set_frame_bytes(&mut self, frame_bytes: usize) {
+        self.frame_bytes = frame_bytes.min(limits::GEO_FRAME_BYTES_MAX);
+    }
+
     /// Bytes on their way.
     pub fn inflight_bytes(&self) -> usize {
         self.window.bytes()
