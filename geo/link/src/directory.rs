@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use meridian_geo_protocol::{RouteEpoch, Routes};
+use meridian_model::feature::FeatureLevel;
 use meridian_model::link::{Link, NamespaceRegions};
 use meridian_model::{ClusterId, Region, TopicName};
 
@@ -16,6 +17,8 @@ pub struct Regions {
     pub here: Region,
     /// The cluster that it is.
     pub cluster: ClusterId,
+    /// The feature level of that cluster.
+    pub level: FeatureLevel,
     /// Among so many nodes the cap of a link is divided, at least one: as many as can have something to ship at once.
     pub nodes: u32,
     /// Links to others.

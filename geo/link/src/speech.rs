@@ -2,13 +2,15 @@
 
 use meridian_geo_protocol::RouteEpoch;
 use meridian_geo_protocol::link::Heartbeat;
+use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{TenantAsk, TenantDigest, TenantOffer, TenantTold};
 use meridian_model::{ClusterId, Head, LogId, Offset, Region};
 
 use crate::envelope::Envelope;
 use crate::{Acks, AcksAnswer, Dismissal, Place, Refusal};
 
-/// The version of what is said here. Both sides must say the same.
+/// The version of the handshake, which every release accepts. What follows it is governed by the feature level of the
+/// link: the lower of the levels in [`Hello`] and [`Welcome`].
 pub const PROTOCOL_VERSION: u32 = 1;
 
 /// Who opens a stream, and to whom.
@@ -24,6 +26,8 @@ pub struct Hello {
     pub cluster: ClusterId,
     /// What the sender shows. Empty: nothing.
     pub token: String,
+    /// The feature level of the sender's cluster.
+    pub level: FeatureLevel,
 }
 
 impl std::fmt::Debug for Hello {
@@ -116,6 +120,8 @@ pub struct Welcome {
     pub region: Region,
     /// Its cluster.
     pub cluster: ClusterId,
+    /// The feature level of that cluster.
+    pub level: FeatureLevel,
 }
 
 /// From the region that takes.

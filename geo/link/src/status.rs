@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use meridian_geo_protocol::StallReason;
 use meridian_geo_protocol::link::{Lag, LinkState};
+use meridian_model::feature::FeatureLevel;
 use meridian_model::{LogId, Offset, Region};
 
 use crate::Place;
@@ -25,6 +26,8 @@ pub struct LinkStatus {
     pub detail: Option<String>,
     /// Where the stream goes, or went last.
     pub endpoint: Option<String>,
+    /// The feature level of the stream. `None` while there is no stream.
+    pub level: Option<FeatureLevel>,
     /// Bytes of frames since the node started, as they travelled.
     pub shipped_bytes: u64,
     /// The same of the last seconds, for each second.
@@ -44,6 +47,7 @@ impl LinkStatus {
             stalled: None,
             detail: None,
             endpoint: None,
+            level: None,
             shipped_bytes: 0,
             bytes_per_second: 0,
             logs: Vec::new(),

@@ -2683,6 +2683,9 @@ pub struct LinkStatus {
     pub bytes_per_second: u64,
     #[prost(message, repeated, tag = "10")]
     pub logs: ::prost::alloc::vec::Vec<ShippedLog>,
+    /// The feature level of the stream: the lower of both clusters' levels. Absent while there is no stream.
+    #[prost(uint32, optional, tag = "11")]
+    pub feature_level: ::core::option::Option<u32>,
 }
 /// How far a log is shipped.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

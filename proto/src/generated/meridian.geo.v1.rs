@@ -127,6 +127,7 @@ pub struct AcksAnswer {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Hello {
+    /// Always 1. What a stream may carry is decided by `feature_level`.
     #[prost(uint32, tag = "1")]
     pub version: u32,
     /// The region that opens the stream, and the one that it means.
@@ -140,6 +141,10 @@ pub struct Hello {
     /// What the link agrees on. Empty: the certificate must do.
     #[prost(string, tag = "5")]
     pub token: ::prost::alloc::string::String,
+    /// The feature level of the sender's cluster. Zero: level 1. The stream runs at the lower of this and the welcome's,
+    /// and ends when either cluster's level rises.
+    #[prost(uint32, tag = "6")]
+    pub feature_level: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Welcome {
@@ -148,6 +153,9 @@ pub struct Welcome {
     /// 16 bytes.
     #[prost(bytes = "bytes", tag = "2")]
     pub cluster_id: ::prost::bytes::Bytes,
+    /// The feature level of the answering cluster. Zero: level 1.
+    #[prost(uint32, tag = "3")]
+    pub feature_level: u32,
 }
 /// Where to go on with a log? Lets it in, if it may come.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use meridian_sdk::Client;
-use meridian_sdk::admin::{GeoStatus, LinkedLog, NodeLink};
+use meridian_sdk::admin::{GeoStatus, LinkLevels, LinkedLog, NodeLink};
 use serde_json::{Value, json};
 
 use crate::table::render;
@@ -80,7 +80,7 @@ fn wholes(status: &GeoStatus) -> BTreeMap<&str, Whole<'_>> {
     wholes
 }
 
-fn table(status: &GeoStatus, partitions: bool) -> String {
+fn table(status: &GeoStatus, levels: &LinkLevels, partitions: bool) -> String {
     if status.region.is_empty() && status.silent.is_empty() {
         return "this cluster is no region: say `region` under `[geo]` on each node".into();
     }
@@ -95,11 +95,12 @@ fn table(status: &GeoStatus, partitions: bool) -> String {
             seconds(whole.lag_ms()),
             format!("{}/s", units::human_bytes(whole.sum(|link| link.bytes_per_second))),
             units::human_bytes(whole.sum(|link| link.shipped_bytes)),
+            levels.of(region).map_or_else(|| "-".into(), |level| level.to_string()),
         ]
     });
     let rows: Vec<Vec<String>> = rows.collect();
     let mut text = format!("this region is {}\n", status.region);
-    text += &render(&["TO", "STATE", "HEALTHY", "LAG", "LAG BYTES", "LAG TIME", "RATE", "SHIPPED"], &rows);
+    text += &render(&LINK_HEADER, &rows);
     for (region, whole) in &wholes {
         let details = whole.parts.iter().filter(|(_, link)| !link.detail.is_empty());
         details.for_each(|(node, link)| text += &format!("\n{region}, node {node}: {}", link.detail));
@@ -117,6 +118,9 @@ fn table(status: &GeoStatus, partitions: bool) -> String {
     }
     text
 }
+
+const LINK_HEADER: [&str; 9] =
+    ["TO", "STATE", "HEALTHY", "LAG", "LAG BYTES", "LAG TIME", "RATE", "SHIPPED", "LEVEL"];
 
 const PARTITION_HEADER: [&str; 11] = [
     "TO",
@@ -156,7 +160,7 @@ fn seconds(ms: u64) -> String {
     format!("{:.1}s", ms as f64 / 1_000.0)
 }
 
-fn to_json(status: &GeoStatus) -> Value {
+fn to_json(status: &GeoStatus, levels: &LinkLevels) -> Value {
     let links: Vec<Value> = wholes(status)
         .into_iter()
         .map(|(region, whole)| {
@@ -185,6 +189,7 @@ fn to_json(status: &GeoStatus) -> Value {
                 "lag_ms": whole.lag_ms(),
                 "shipped_bytes": whole.sum(|link| link.shipped_bytes),
                 "bytes_per_second": whole.sum(|link| link.bytes_per_second),
+                "feature_level": levels.of(region),
                 "logs": logs,
             })
         })
@@ -201,8 +206,12 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     loop {
-        let status = client.admin().geo_status().await?;
-        console.result(global.output, &table(&status, args.partitions), &to_json(&status))?;
+        let (status, levels) = client.admin().geo_status_with_levels().await?;
+        console.result(
+            global.output,
+            &table(&status, &levels, args.partitions),
+            &to_json(&status, &levels),
+        )?;
         let Some(every) = args.watch else { return Ok(()) };
         console.flush()?;
         tokio::time::sleep(every).await;
@@ -247,13 +256,13 @@ mod tests {
 
     #[test]
     fn a_link_is_as_bad_as_its_worst_node_and_lags_are_summed() {
-        let text = table(&status(), true);
+        let text = table(&status(), &LinkLevels::default(), true);
         assert!(text.contains("stalled: DESTINATION_FULL") && text.contains("1.5s"), "{text}");
         assert!(text.contains("node 3 does not answer: gone"), "{text}");
         let behind = text.lines().find(|line| line.contains("default/default") && line.contains(" 10 "));
         let cells: Vec<&str> = behind.expect("the partition that is behind").split_whitespace().collect();
         assert_eq!(cells, ["us", "default/default", "t", "1", "eu", "3", "10", "7", "700", "B", "1.5s"]);
-        let json = to_json(&status());
+        let json = to_json(&status(), &LinkLevels::default());
         let link = &json["links"][0];
         assert_eq!(
             (&link["lag_messages"], &link["healthy"], &link["shipped_bytes"]),

@@ -100,6 +100,27 @@ pub struct LinkedLog {
     pub reason: String,
 }
 
+/// The feature levels that a region's links have negotiated.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LinkLevels {
+    by_region: BTreeMap<String, u32>,
+}
+
+impl LinkLevels {
+    /// The level of the link to `region`: the lowest among the nodes that are connected to it. `None` while no node
+    /// reports one.
+    pub fn of(&self, region: &str) -> Option<u32> {
+        self.by_region.get(region).copied()
+    }
+
+    fn note(&mut self, link: &wire::LinkStatus) {
+        if let Some(level) = link.feature_level {
+            let lowest = self.by_region.entry(link.region.clone()).or_insert(level);
+            *lowest = level.min(*lowest);
+        }
+    }
+}
+
 impl LinkedLog {
     /// Messages that the other region lacks.
     pub fn lag_messages(&self) -> u64 {
@@ -119,6 +140,11 @@ impl Admin {
     /// How links stand: each node is asked for the partitions that it leads, at the address under which the cluster knows
     /// it. Nodes that do not answer within the operation timeout are named as silent.
     pub async fn geo_status(&self) -> Result<GeoStatus, Error> {
+        Ok(self.geo_status_with_levels().await?.0)
+    }
+
+    /// As [`geo_status`](Self::geo_status), with the feature level of each link.
+    pub async fn geo_status_with_levels(&self) -> Result<(GeoStatus, LinkLevels), Error> {
         let cluster = self.get_cluster(false).await?;
         let asked = cluster.nodes.into_iter().map(async |node| {
             let answer = match node.reachable {
@@ -127,17 +153,18 @@ impl Admin {
             };
             (node.node, answer)
         });
-        let mut status = GeoStatus::default();
+        let (mut status, mut levels) = (GeoStatus::default(), LinkLevels::default());
         for (node, answer) in futures::future::join_all(asked).await {
             match answer {
                 Ok(answer) => {
                     status.region.clone_from(&answer.region);
+                    answer.links.iter().for_each(|link| levels.note(link));
                     status.nodes.insert(node, of_node(answer));
                 }
                 Err(why) => drop(status.silent.insert(node, why)),
             }
         }
-        Ok(status)
+        Ok((status, levels))
     }
 
     async fn geo_status_at(&self, server: &str) -> Result<wire::GetGeoStatusResponse, Error> {

@@ -24,7 +24,7 @@ use meridian_proto::admin::admin_service_client::AdminServiceClient;
 
 pub use audit::{ComparedLog, ScrubbedPart};
 pub use failover::{FailedOver, LostTail};
-pub use geo_status::{GeoStatus, HeardLog, LinkedLog, NodeLink, NodeLinks};
+pub use geo_status::{GeoStatus, HeardLog, LinkLevels, LinkedLog, NodeLink, NodeLinks};
 pub use geo_types::{
     AcceptedTokens, LinkBegin, LinkChange, LinkInfo, LinkToken, Links, NamespaceRegionsInfo, NewLink,
     RouteLeg, RouteShape, RoutesInfo,

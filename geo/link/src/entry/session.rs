@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, FuturesUnordered, SelectAll, StreamExt};
+use meridian_model::feature::FeatureLevel;
 use meridian_model::home::TenantAsk;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, interval};
@@ -39,6 +40,8 @@ pub(super) struct Session<'a> {
     id: u64,
     shown: Shown,
     hello: Hello,
+    /// The feature level of the stream, as the handshake set it.
+    level: FeatureLevel,
     said: mpsc::Receiver<Said>,
     heard: mpsc::Sender<Heard>,
     directory: watch::Receiver<Arc<Regions>>,
@@ -67,11 +70,13 @@ impl<'a> Session<'a> {
     ) -> Self {
         let mut directory = entry.directory.clone();
         let regions = directory.borrow_and_update().clone();
-        let welcome = Welcome { region: regions.here.clone(), cluster: regions.cluster };
+        let welcome =
+            Welcome { region: regions.here.clone(), cluster: regions.cluster, level: regions.level };
         Self {
             entry,
             id,
             shown,
+            level: regions.level.min(hello.level),
             hello,
             said,
             heard,
@@ -96,6 +101,10 @@ impl<'a> Session<'a> {
         // What it says may have changed since the hello was believed.
         believe(&self.regions, &self.shown, &self.hello)?;
         loop {
+            // The sender reconnects, and both sides take the new level from that handshake.
+            if self.regions.level.min(self.hello.level) != self.level {
+                return Ok(());
+            }
             while let Some(heard) = self.out.pop_front() {
                 if self.heard.send(heard).await.is_err() {
                     return Ok(());

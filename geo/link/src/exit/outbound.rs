@@ -6,6 +6,7 @@ use meridian_commitlog::{OriginsError, ReadOrigin};
 use meridian_geo_protocol::link::{Action as LinkAction, Backoff, Event as LinkEvent, Heartbeat, STALL_MS};
 use meridian_geo_protocol::shipper::{Event, Reading};
 use meridian_geo_protocol::{Frame, Link as Watchdog, Refused, RouteEpoch, StallReason};
+use meridian_model::feature::FeatureLevel;
 use meridian_model::link::{Link, ShipFrom};
 use meridian_model::{ClusterId, GroupId, LogId, Offset, Region, UnixMs};
 
@@ -16,7 +17,7 @@ use super::turns::Turns;
 use super::wanted::{Wanted, WantedLogs};
 use super::yielding::Yielding;
 use crate::speech::{Beat, Hello, PROTOCOL_VERSION, Welcome};
-use crate::{Heard, Refusal, Said};
+use crate::{Heard, Refusal, Regions, Said};
 
 /// The first wait before connecting again, and the longest, in milliseconds.
 const RECONNECT_MS: (u64, u64) = (100, 10_000);
@@ -80,6 +81,10 @@ pub(super) enum Effect {
 pub(super) struct Outbound {
     pub(super) here: Region,
     cluster: ClusterId,
+    /// The feature level of this cluster.
+    pub(super) cluster_level: FeatureLevel,
+    /// The feature level of the stream, while it is `welcomed`.
+    pub(super) level: FeatureLevel,
     pub(super) link: Link,
     pub(super) watchdog: Watchdog,
     pub(super) lanes: BTreeMap<u32, Lane>,
@@ -111,19 +116,14 @@ pub(super) struct Outbound {
 
 impl Outbound {
     /// Connects with the first tick. `seed` spreads its waits.
-    pub(super) fn new(
-        now_ms: u64,
-        here: Region,
-        cluster: ClusterId,
-        link: Link,
-        nodes: u32,
-        seed: u64,
-    ) -> Self {
+    pub(super) fn new(now_ms: u64, regions: &Regions, link: Link, seed: u64) -> Self {
         let backoff = Backoff::new(RECONNECT_MS.0, RECONNECT_MS.1);
         let watchdog = Watchdog::new(now_ms, backoff);
         let mut outbound = Self {
-            here,
-            cluster,
+            here: regions.here.clone(),
+            cluster: regions.cluster,
+            cluster_level: regions.level,
+            level: FeatureLevel::BASE,
             link: Link { paused: false, ..link.clone() },
             watchdog,
             lanes: BTreeMap::new(),
@@ -149,7 +149,7 @@ impl Outbound {
             random: seed | 1,
             effects: Vec::new(),
         };
-        outbound.linked(now_ms, link, nodes);
+        outbound.linked(now_ms, link, regions.nodes);
         outbound
     }
 
@@ -185,6 +185,7 @@ impl Outbound {
             to: self.link.region.clone(),
             cluster: self.cluster,
             token: self.link.tokens.shown.clone(),
+            level: self.cluster_level,
         })
     }
 
@@ -275,6 +276,7 @@ impl Outbound {
             return self.fail(now_ms, Some(StallReason::Unauthorized), detail);
         }
         (self.welcomed, self.welcome_by, self.trouble) = (true, None, None);
+        self.level = self.cluster_level.min(welcome.level);
         self.guard(now_ms, LinkEvent::Connected);
         for number in self.numbers.values().copied().collect::<Vec<_>>() {
             self.start(now_ms, number);

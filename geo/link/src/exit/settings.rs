@@ -1,6 +1,7 @@
 //! Applies changed link settings to a running exit.
 
 use meridian_geo_protocol::link::{Event as LinkEvent, LinkState};
+use meridian_model::feature::FeatureLevel;
 use meridian_model::link::Link;
 
 use super::bucket::Bucket;
@@ -22,6 +23,13 @@ impl Outbound {
         } else if before.paused || (diverged && before.version != self.link.version) {
             self.resume(now_ms);
         } else if self.needs_new_stream(&before) {
+            self.reconnect(now_ms);
+        }
+    }
+
+    /// Takes the cluster's feature level. Only a handshake sets the level of a stream, so a change reconnects.
+    pub(super) fn set_cluster_level(&mut self, now_ms: u64, level: FeatureLevel) {
+        if std::mem::replace(&mut self.cluster_level, level) != level {
             self.reconnect(now_ms);
         }
     }

@@ -58,6 +58,7 @@ impl Outbound {
                 .or(detail)
                 .or(self.wake_at.and(self.yielding.rate()).map(gives_way)),
             endpoint: self.endpoint.clone(),
+            level: self.welcomed.then_some(self.level),
             shipped_bytes: self.rate.total(),
             bytes_per_second: self.rate.per_second(),
             logs: self.lanes.values().filter(|lane| !lane.has_left()).map(log_status).collect(),

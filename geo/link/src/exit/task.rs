@@ -75,7 +75,7 @@ pub(super) async fn exit(
     let there = link.region.clone();
     let (began, led) = (Instant::now(), ports.led.led());
     let seed = ports.seed ^ meridian_model::hash::key_hash(there.name().as_bytes());
-    let outbound = Outbound::new(0, regions.here.clone(), regions.cluster, link, regions.nodes, seed);
+    let outbound = Outbound::new(0, &regions, link, seed);
     let (work, groups) = (FuturesUnordered::new(), BTreeMap::new());
     let telling = Telling::new(ports.teller.clone(), there.clone());
     let exit = Exit {
@@ -200,6 +200,7 @@ impl Exit {
         let shares = std::mem::replace(&mut self.regions, regions).nodes;
         if let Some(link) = self.regions.links.get(&self.there).cloned() {
             let now_ms = self.now_ms();
+            self.outbound.set_cluster_level(now_ms, self.regions.level);
             if link != self.outbound.link || shares != self.regions.nodes {
                 self.outbound.linked(now_ms, link, self.regions.nodes);
             }

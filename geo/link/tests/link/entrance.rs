@@ -15,6 +15,7 @@ use meridian_geo_link::{
 use meridian_geo_protocol::frame::Shipped;
 use meridian_geo_protocol::link::Heartbeat;
 use meridian_geo_protocol::{Frame, Item, Refused, RouteEpoch};
+use meridian_model::feature::FeatureLevel;
 use meridian_model::{
     BatchBuilder, ClusterId, Codec, Head, Leaf, LogId, Message, Offset, Region, RegionSet, Stamp, UnixMs,
 };
@@ -69,8 +70,15 @@ fn region(name: &str) -> Region {
 }
 
 fn hello() -> Hello {
-    let cluster = ClusterId::from_u128(77);
-    Hello { version: PROTOCOL_VERSION, from: region("a"), to: region("b"), cluster, token: "secret".into() }
+    let (cluster, level) = (ClusterId::from_u128(77), FeatureLevel::LATEST);
+    Hello {
+        version: PROTOCOL_VERSION,
+        from: region("a"),
+        to: region("b"),
+        cluster,
+        token: "secret".into(),
+        level,
+    }
 }
 
 const LOG: LogId = LogId::from_u128(4_711);

@@ -2,6 +2,7 @@
 
 mod acks;
 mod entrance;
+mod levels;
 mod peers;
 mod rerouting;
 mod schedules;

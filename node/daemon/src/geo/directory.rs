@@ -28,7 +28,8 @@ fn regions(machine: &ControlMachine, nodes: u32) -> Option<Regions> {
     let (epoch, routes) = machine.routes();
     let routes = routes.map(|routes| (epoch, routes.clone()));
     let nodes = nodes.min(partitions_that_leave(machine, &here)).max(1);
-    Some(Regions { here, cluster, nodes, links, namespaces: namespaces.collect(), routes })
+    let level = machine.feature_level();
+    Some(Regions { here, cluster, level, nodes, links, namespaces: namespaces.collect(), routes })
 }
 
 /// Partitions of namespaces that another region has too. Each is shipped by one node at a time.

@@ -167,6 +167,7 @@ mod tests {
             stalled: None,
             detail: None,
             endpoint: None,
+            level: None,
             shipped_bytes: 0,
             bytes_per_second: 0,
             logs: logs.iter().map(log).collect(),

@@ -14,6 +14,7 @@ use meridian_geo_link::{
 };
 use meridian_geo_protocol::StallReason;
 use meridian_geo_protocol::link::LinkState;
+use meridian_model::feature::FeatureLevel;
 use meridian_model::link::{Link, LinkTokens, NamespaceRegions, ShipFrom};
 use meridian_model::{
     BatchBuilder, Clock, ClusterId, Codec, GroupId, Leaf, Message, NodeId, Offset, Region, RegionSet, Stamp,
@@ -68,6 +69,7 @@ fn regions(here: &str, endpoint: &str, number: u128) -> Regions {
     Regions {
         here,
         cluster: ClusterId::from_u128(number),
+        level: FeatureLevel::LATEST,
         nodes: 1,
         links: BTreeMap::from([(other, link)]),
         namespaces: BTreeMap::from([(("default".to_owned(), "n".to_owned()), said)]),

@@ -13,6 +13,7 @@ use std::time::Duration;
 use meridian_commitlog::{Origins, ReadCommitted};
 use meridian_geo_link::{Place, Regions};
 use meridian_geo_protocol::{RouteEpoch, Routes};
+use meridian_model::feature::FeatureLevel;
 use meridian_model::link::{Link, LinkTokens, NamespaceRegions, ShipFrom};
 use meridian_model::{ClusterId, Region, RegionSet};
 
@@ -61,6 +62,7 @@ impl World {
             let told = Regions {
                 here: here.clone(),
                 cluster: ClusterId::from_u128(number as u128 + 1),
+                level: FeatureLevel::LATEST,
                 nodes: nodes as u32,
                 links: others.map(|other| (other.clone(), link(other, nodes))).collect(),
                 namespaces: BTreeMap::from([(("default".to_owned(), "n".to_owned()), said.clone())]),

@@ -141,6 +141,7 @@ fn hello(regions: &Regions, link: &Link) -> Hello {
         to: link.region.clone(),
         cluster: regions.cluster,
         token: link.tokens.shown.clone(),
+        level: regions.level,
     }
 }
 

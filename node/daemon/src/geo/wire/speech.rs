@@ -4,6 +4,7 @@ use bytes::Bytes;
 use meridian_geo_link::{Ask, Beat, Heard, Hello, Place, Said, Welcome};
 use meridian_geo_protocol::RouteEpoch;
 use meridian_geo_protocol::link::Heartbeat;
+use meridian_model::feature::FeatureLevel;
 use meridian_model::{ClusterId, Offset, TopicName, UnixMs};
 use meridian_proto::geo as pb;
 use meridian_proto::geo::link_request::Said as Sent;
@@ -22,6 +23,11 @@ fn cluster_from(bytes: &Bytes) -> Option<ClusterId> {
     bytes[..].try_into().ok().map(ClusterId)
 }
 
+/// A peer that predates feature levels sends zero.
+fn level_from(level: u32) -> FeatureLevel {
+    FeatureLevel(level).max(FeatureLevel::BASE)
+}
+
 pub(in crate::geo) fn said(said: Said) -> pb::LinkRequest {
     let sent = match said {
         Said::Hello(said) => Sent::Hello(hello(said)),
@@ -38,14 +44,28 @@ pub(in crate::geo) fn said(said: Said) -> pb::LinkRequest {
     pb::LinkRequest { said: Some(sent) }
 }
 
-pub(in crate::geo) fn hello(Hello { version, from, to, cluster: id, token }: Hello) -> pb::Hello {
-    pb::Hello { version, from_region: from.into(), to_region: to.into(), cluster_id: cluster(id), token }
+pub(in crate::geo) fn hello(Hello { version, from, to, cluster: id, token, level }: Hello) -> pb::Hello {
+    pb::Hello {
+        version,
+        from_region: from.into(),
+        to_region: to.into(),
+        cluster_id: cluster(id),
+        token,
+        feature_level: level.0,
+    }
 }
 
 pub(in crate::geo) fn hello_from(sent: pb::Hello) -> Option<Hello> {
-    let pb::Hello { version, from_region, to_region, cluster_id, token } = sent;
+    let pb::Hello { version, from_region, to_region, cluster_id, token, feature_level } = sent;
     let (from, to) = (region_from(&from_region)?, region_from(&to_region)?);
-    Some(Hello { version, from, to, cluster: cluster_from(&cluster_id)?, token })
+    Some(Hello {
+        version,
+        from,
+        to,
+        cluster: cluster_from(&cluster_id)?,
+        token,
+        level: level_from(feature_level),
+    })
 }
 
 fn ask(Ask { lane, session, place, log, origin, epoch, leaving }: Ask) -> pb::Ask {
@@ -105,9 +125,11 @@ fn beat_from(pb::Beat { lane, at_ms, end }: pb::Beat) -> Beat {
 
 pub(in crate::geo) fn heard(heard: Heard) -> pb::LinkResponse {
     let answered = match heard {
-        Heard::Welcome(Welcome { region, cluster: id }) => {
-            Answered::Welcome(pb::Welcome { region: region.into(), cluster_id: cluster(id) })
-        }
+        Heard::Welcome(Welcome { region, cluster: id, level }) => Answered::Welcome(pb::Welcome {
+            region: region.into(),
+            cluster_id: cluster(id),
+            feature_level: level.0,
+        }),
         Heard::Watermark { lane, session, watermark, head: at } => {
             Answered::Watermark(pb::Watermark { lane, session, watermark: watermark.0, head: head(at) })
         }
@@ -125,8 +147,9 @@ pub(in crate::geo) fn heard(heard: Heard) -> pb::LinkResponse {
 /// `None`: no build says this.
 pub(in crate::geo) fn heard_from(sent: pb::LinkResponse) -> Option<Heard> {
     Some(match sent.heard? {
-        Answered::Welcome(pb::Welcome { region, cluster_id }) => {
-            Heard::Welcome(Welcome { region: region_from(&region)?, cluster: cluster_from(&cluster_id)? })
+        Answered::Welcome(pb::Welcome { region, cluster_id, feature_level }) => {
+            let (region, cluster) = (region_from(&region)?, cluster_from(&cluster_id)?);
+            Heard::Welcome(Welcome { region, cluster, level: level_from(feature_level) })
         }
         Answered::Watermark(pb::Watermark { lane, session, watermark, head }) => {
             Heard::Watermark { lane, session, watermark: Offset(watermark), head: head_from(&head)? }

@@ -10,6 +10,7 @@ use meridian_geo_protocol::audit::HeadAt;
 use meridian_geo_protocol::coverage::Divergence;
 use meridian_geo_protocol::link::Heartbeat;
 use meridian_geo_protocol::{AckEpoch, AckSet, Refused, RouteEpoch, Told};
+use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{
     Birth, HomeVersion, NamespaceTold, TenantAsk, TenantDigest, TenantOffer, TenantTold, TopicTold,
 };
@@ -99,7 +100,14 @@ fn everything_said() -> Vec<Said> {
     let heartbeat = Heartbeat { at: UnixMs(5), end: Offset(6), bytes: 0 };
     let asked = Ask { lane: 1, session: 2, place, log, origin, epoch, leaving: Some(Offset(7)) };
     let mut said = vec![
-        Said::Hello(Hello { version: 1, from, to, cluster, token: "secret".into() }),
+        Said::Hello(Hello {
+            version: 1,
+            from,
+            to,
+            cluster,
+            token: "secret".into(),
+            level: FeatureLevel::LATEST,
+        }),
         Said::Ask(Ask { leaving: None, ..asked.clone() }),
         Said::Ask(asked),
         Said::Leave { lane: 3 },
@@ -123,7 +131,7 @@ fn what_is_said_arrives_as_it_was_said() {
 
 #[test]
 fn what_is_answered_arrives_as_it_was_answered() {
-    let welcome = Welcome { region: region("b"), cluster: ClusterId::from_u128(9) };
+    let welcome = Welcome { region: region("b"), cluster: ClusterId::from_u128(9), level: FeatureLevel(7) };
     let watermark = Heard::Watermark { lane: 1, session: 2, watermark: Offset(3), head: Head([4; 32]) };
     let mut answers = vec![Heard::Welcome(welcome), watermark, Heard::Probed { probe: 5 }];
     answers.extend(Dismissal::ALL.map(Heard::Dismissed));
@@ -188,4 +196,21 @@ fn what_no_build_says_is_not_heard() {
         heard_from(pb::LinkResponse { heard: Some(pb::link_response::Heard::Refused(refused)) }),
         None
     );
+}
+
+#[test]
+fn handshake_without_a_level_is_at_the_base_level() {
+    let cluster_id = Bytes::from_static(&[3; 16]);
+    let (from_region, to_region) = ("a".to_owned(), "b".to_owned());
+    let sent = pb::Hello {
+        version: 1,
+        from_region,
+        to_region,
+        cluster_id: cluster_id.clone(),
+        ..Default::default()
+    };
+    assert_eq!(hello_from(sent).expect("a hello").level, FeatureLevel::BASE);
+    let sent = pb::Welcome { region: "b".into(), cluster_id, ..Default::default() };
+    let heard = heard_from(pb::LinkResponse { heard: Some(pb::link_response::Heard::Welcome(sent)) });
+    assert!(matches!(heard, Some(Heard::Welcome(Welcome { level: FeatureLevel::BASE, .. }))), "{heard:?}");
 }

@@ -73,6 +73,7 @@ fn to_wire(link: &LinkStatus) -> pb::LinkStatus {
         shipped_bytes: link.shipped_bytes,
         bytes_per_second: link.bytes_per_second,
         logs: link.logs.iter().map(shipped).collect(),
+        feature_level: link.level.map(|level| level.0),
     }
 }
 
