@@ -109,6 +109,8 @@ macro_rules! features {
 features! {
     DeadLetterRedirect = 2, "dead-letter-redirect",
         "Dead letters whose topic was deleted are sent to the subscription's current destination.";
+    TopicIds = 2, "topic-ids",
+        "Shared topics have unique ids and their deletions are recorded, so restoring a home region deletes nothing elsewhere.";
     SaltedJournal = 2, "salted-journal",
         "Journal checksums are salted per data directory, so a message body cannot pass for a journal record.";
 }

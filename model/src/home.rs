@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use serde::{Deserialize, Serialize};
 
 use crate::topology::{BacklogPolicy, DeliveryPolicy, Retention};
-use crate::{GroupId, Region, RegionSet};
+use crate::{GroupId, Region, RegionSet, TopicId, UnixMs};
 
 /// A version of a tenant's metadata. A higher epoch wins over any version of a lower one. Where two regions made
 /// themselves home under one epoch, without knowing of each other, the one whose name comes first in order wins.
@@ -50,6 +50,65 @@ pub struct Birth {
     pub group: GroupId,
 }
 
+/// Tells the incarnations of one topic name apart.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicIdentity {
+    /// Unique only as long as the region that created the topic is not restored or reinstalled.
+    pub birth: Birth,
+    /// `None` where the topic is known only from a region at feature level 1.
+    pub id: Option<TopicId>,
+}
+
+impl TopicIdentity {
+    /// Whether both name the same topic: by id, or by birth where either has no id.
+    pub fn matches(&self, other: &Self) -> bool {
+        match (self.id, other.id) {
+            (Some(one), Some(other)) => one == other,
+            _ => self.birth == other.birth,
+        }
+    }
+}
+
+/// The id of a listed topic, and the age of its settings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicRevision {
+    /// See [`TopicIdentity::id`].
+    pub id: Option<TopicId>,
+    /// When its retention or delivery policy was last changed. Zero: never.
+    pub settings_at: UnixMs,
+}
+
+/// Completes the [`NamespaceTold`] at the same position of its list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamespaceRevision {
+    /// When the namespace's policy was last changed. Zero: never.
+    pub settings_at: UnixMs,
+    /// One for each of [`NamespaceTold::topics`], in the same order.
+    pub topics: Vec<TopicRevision>,
+}
+
+/// The record of a shared topic or namespace that was deleted at the home.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deletion {
+    /// The namespace, within the tenant.
+    pub namespace: String,
+    /// The topic's name within the namespace, and its identity. `None`: the namespace itself, once it is empty.
+    pub topic: Option<(String, TopicIdentity)>,
+}
+
+/// What a link at feature level 2 adds to a [`TenantTold`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TenantHistory {
+    /// See [`TenantDigest::changed_at`].
+    pub changed_at: UnixMs,
+    /// The version that the home had when it learned that it had been rolled back, until another reign begins.
+    pub restored_from: Option<HomeVersion>,
+    /// One for each of [`TenantTold::namespaces`], in the same order. Empty where the home is at level 1.
+    pub revisions: Vec<NamespaceRevision>,
+    /// The latest deletions, oldest first.
+    pub deletions: Vec<Deletion>,
+}
+
 /// A topic as its home says it should be. How many copies it has is each region's own affair.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicTold {
@@ -89,6 +148,9 @@ pub struct TenantDigest {
     pub tenant: String,
     /// What the region has, whole.
     pub at: HomeVersion,
+    /// When the home made that change. A restored home repeats version numbers, but not their times. Zero at feature
+    /// level 1.
+    pub changed_at: UnixMs,
 }
 
 /// What a region wants to be told.
@@ -98,6 +160,8 @@ pub struct TenantAsk {
     pub tenant: String,
     /// The namespaces that it shares as far as it knows: it is told which of them stay elsewhere now.
     pub shared: Vec<String>,
+    /// A version of the same home that is newer than the digest which this answers: the home may have been rolled back.
+    pub newer: Option<HomeVersion>,
 }
 
 /// Everything that a region may know of a tenant whose home is elsewhere.

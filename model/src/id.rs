@@ -122,6 +122,11 @@ id_bytes!(
     Incarnation
 );
 id_bytes!(
+    /// One incarnation of a shared topic, the same in every region: the id of the first log of its first partition in
+    /// the region that created it. It is random, so a restored or reinstalled region does not repeat it.
+    TopicId
+);
+id_bytes!(
     /// A region's cluster, drawn when the control group is formed.
     ClusterId
 );

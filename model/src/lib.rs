@@ -27,6 +27,7 @@ pub use chain::{Head, Leaf};
 pub use clock::{Clock, UnixMs};
 pub use id::{
     ClusterId, ConsumerId, GroupId, Incarnation, LogId, MessageId, NodeId, Offset, ProducerId, ReplicaId,
+    TopicId,
 };
 pub use message::{Message, Times, When};
 pub use name::{NameError, TopicName};

@@ -158,6 +158,8 @@ pub const HOME_REACH_MAX: usize = 4 * REGIONS_MAX;
 pub const HOME_MISFITS_MAX: usize = 16;
 /// Topics that are offered to a home at a time.
 pub const HOME_OFFERS_MAX: usize = 1_000;
+/// Deletion records kept for one tenant. A region that misses a deletion whose record is gone keeps the topic as an orphan.
+pub const HOME_DELETIONS_MAX: usize = 1_024;
 /// Bytes of what one region tells another of a tenant: a command of the control group has room for it.
 pub const HOME_TOLD_BYTES_MAX: usize = 3 * 1024 * 1024;
 

@@ -3,7 +3,9 @@
 use meridian_geo_protocol::RouteEpoch;
 use meridian_geo_protocol::link::Heartbeat;
 use meridian_model::feature::FeatureLevel;
-use meridian_model::home::{TenantAsk, TenantDigest, TenantOffer, TenantTold};
+use meridian_model::home::{
+    NamespaceRevision, TenantAsk, TenantDigest, TenantHistory, TenantOffer, TenantTold,
+};
 use meridian_model::{ClusterId, Head, LogId, Offset, Region};
 
 use crate::envelope::Envelope;
@@ -73,10 +75,10 @@ pub struct Beat {
 pub enum Tidings {
     /// How much is known of each.
     Digests(Vec<TenantDigest>),
-    /// Everything of one, for whoever asked.
-    Told(Box<TenantTold>),
-    /// What the home of one does not know.
-    Offer(Box<TenantOffer>),
+    /// Everything of one, for whoever asked. The history is absent on a link at feature level 1.
+    Told(Box<TenantTold>, Option<Box<TenantHistory>>),
+    /// What the home of one does not know. There are no revisions on a link at feature level 1.
+    Offer(Box<TenantOffer>, Vec<NamespaceRevision>),
 }
 
 /// From the region that ships.

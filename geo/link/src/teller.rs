@@ -1,7 +1,8 @@
 //! The port to what the control group tells other regions.
 
 use meridian_model::Region;
-use meridian_model::home::{TenantAsk, TenantTold};
+use meridian_model::feature::FeatureLevel;
+use meridian_model::home::TenantAsk;
 
 use crate::Tidings;
 
@@ -10,11 +11,11 @@ pub trait Teller: Send + Sync + 'static {
     /// Grows whenever there may be something new to tell. `None`: another node speaks.
     fn mark(&self) -> Option<u64>;
 
-    /// What a region is told without being asked: digests, and what is offered to it.
-    fn tidings(&self, to: &Region) -> Vec<Tidings>;
+    /// What a region is told without being asked: digests, and what is offered to it. `level` is the link's.
+    fn tidings(&self, to: &Region, level: FeatureLevel) -> Vec<Tidings>;
 
     /// What a region may know of a tenant. `None`: nothing, or not from here.
-    fn tell(&self, to: &Region, ask: &TenantAsk) -> Option<TenantTold>;
+    fn tell(&self, to: &Region, ask: &TenantAsk, level: FeatureLevel) -> Option<Tidings>;
 }
 
 /// Nobody speaks.
@@ -23,11 +24,11 @@ impl Teller for () {
         None
     }
 
-    fn tidings(&self, _: &Region) -> Vec<Tidings> {
+    fn tidings(&self, _: &Region, _: FeatureLevel) -> Vec<Tidings> {
         Vec::new()
     }
 
-    fn tell(&self, _: &Region, _: &TenantAsk) -> Option<TenantTold> {
+    fn tell(&self, _: &Region, _: &TenantAsk, _: FeatureLevel) -> Option<Tidings> {
         None
     }
 }

@@ -298,6 +298,9 @@ pub struct TenantDigest {
     pub tenant: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub at: ::core::option::Option<HomeVersion>,
+    /// Level 2. When the home made that version, in milliseconds since the Unix epoch: a restored home repeats version numbers.
+    #[prost(uint64, tag = "3")]
+    pub changed_at_ms: u64,
 }
 /// How much the sender knows of tenants whose home it is, or of which it speaks for the home.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -312,6 +315,9 @@ pub struct TenantAsk {
     /// The namespaces that the asking region shares.
     #[prost(string, repeated, tag = "2")]
     pub shared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Level 2. A version of the same home that is newer than the digest which this answers.
+    #[prost(message, optional, tag = "3")]
+    pub newer: ::core::option::Option<HomeVersion>,
 }
 /// To be told of tenants of which the other side knows more.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -327,6 +333,60 @@ pub struct Birth {
     /// The group of its first partition there.
     #[prost(uint64, tag = "2")]
     pub group: u64,
+}
+/// One incarnation of a topic name.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopicIdentity {
+    #[prost(message, optional, tag = "1")]
+    pub birth: ::core::option::Option<Birth>,
+    /// Level 2. 16 bytes; empty where it is not known.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub id: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopicRevision {
+    /// 16 bytes; empty where it is not known.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    /// When its retention or delivery policy was last changed, in milliseconds since the Unix epoch. Zero: never.
+    #[prost(uint64, tag = "2")]
+    pub settings_at_ms: u64,
+}
+/// Completes the `NamespaceTold` at the same position of its list.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NamespaceRevision {
+    /// When its policy was last changed.
+    #[prost(uint64, tag = "1")]
+    pub settings_at_ms: u64,
+    /// One for each of its topics, in the same order.
+    #[prost(message, repeated, tag = "2")]
+    pub topics: ::prost::alloc::vec::Vec<TopicRevision>,
+}
+/// A topic or a namespace that was deleted at the home.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Deletion {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// Both are absent where the namespace itself was deleted.
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub identity: ::core::option::Option<TopicIdentity>,
+}
+/// With this, the absence of a topic from a listing deletes nothing: only a `Deletion` does.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TenantHistory {
+    /// As in `TenantDigest`.
+    #[prost(uint64, tag = "1")]
+    pub changed_at_ms: u64,
+    /// The version that the home had when it learned that it had been rolled back.
+    #[prost(message, optional, tag = "2")]
+    pub restored_from: ::core::option::Option<HomeVersion>,
+    #[prost(message, repeated, tag = "3")]
+    pub revisions: ::prost::alloc::vec::Vec<NamespaceRevision>,
+    /// The latest deletions, oldest first.
+    #[prost(message, repeated, tag = "4")]
+    pub deletions: ::prost::alloc::vec::Vec<Deletion>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopicTold {
@@ -396,6 +456,9 @@ pub struct TenantTold {
     /// The namespaces that were asked about. Of others that are not listed nothing is said.
     #[prost(string, repeated, tag = "7")]
     pub asked: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Level 2.
+    #[prost(message, optional, tag = "8")]
+    pub history: ::core::option::Option<TenantHistory>,
 }
 /// What the sender has of a tenant, and the home does not know.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -407,6 +470,9 @@ pub struct TenantOffer {
     pub at: ::core::option::Option<HomeVersion>,
     #[prost(message, repeated, tag = "3")]
     pub namespaces: ::prost::alloc::vec::Vec<NamespaceTold>,
+    /// Level 2.
+    #[prost(message, repeated, tag = "4")]
+    pub revisions: ::prost::alloc::vec::Vec<NamespaceRevision>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

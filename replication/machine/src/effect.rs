@@ -109,11 +109,15 @@ pub enum Table {
     NamespacePolicy = 51,
     /// Control: how long subscriptions may be without consumers, by tenant and namespace.
     NamespaceIdling = 52,
+    /// Control: identities of shared topics and the age of shared settings, by tenant, namespace and topic.
+    Revision = 60,
+    /// Control: deletion records of what a tenant shares, by tenant.
+    HomeLedger = 61,
 }
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 46] = [
+    pub const ALL: [Table; 48] = [
         Table::Core,
         Table::Segment,
         Table::Producer,
@@ -160,6 +164,8 @@ impl Table {
         Table::Standing,
         Table::NamespacePolicy,
         Table::NamespaceIdling,
+        Table::Revision,
+        Table::HomeLedger,
     ];
 
     /// Whether a machine writes this table and never reads it, also not when it is made of its rows: leaders look rows up

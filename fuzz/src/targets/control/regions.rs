@@ -2,10 +2,14 @@
 
 use meridian_geo_protocol::{RouteEpoch, Routes};
 use meridian_machine::control::{ControlChange, ControlMachine, HomeAct};
-use meridian_model::home::{Birth, HomeVersion, NamespaceTold, TenantTold, TopicTold};
+use meridian_model::feature::FeatureLevel;
+use meridian_model::home::{
+    Birth, Deletion, HomeVersion, NamespaceRevision, NamespaceTold, TenantHistory, TenantOffer, TenantTold,
+    TopicIdentity, TopicRevision, TopicTold,
+};
 use meridian_model::link::{Link, LinkTokens, ShipFrom};
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, Retention};
-use meridian_model::{GroupId, Region, RegionSet, UnixMs};
+use meridian_model::{GroupId, Incarnation, NodeId, Region, RegionSet, TopicId, UnixMs};
 
 /// Panics where something is said of regions by a cluster in none, or messages of a namespace would go to a region from
 /// itself.
@@ -61,7 +65,7 @@ pub(super) fn changes(tenant: &str, namespace: &str) -> Vec<ControlChange> {
     };
     let [eu, us, ap] = ["eu", "us", "ap"].map(region);
     let star = Routes::star(&us, &[eu.clone(), ap.clone()]).expect("a star");
-    vec![
+    [
         ControlChange::NameRegion { region: eu.clone() },
         put(link("us", ShipFrom::Retained), Some(0)),
         put(link("sa", ShipFrom::Time(UnixMs(5))), None),
@@ -70,7 +74,39 @@ pub(super) fn changes(tenant: &str, namespace: &str) -> Vec<ControlChange> {
         ControlChange::RemoveLink { region: region("sa"), expected_version: None, request_id: id("l3") },
         ControlChange::ActOnHome { tenant: tenant.to_owned(), act: HomeAct::Promote, request_id: id("l4") },
         follow(tenant, namespace),
-        set(&[eu]),
+    ]
+    .into_iter()
+    .chain(with_topic_ids(tenant, namespace))
+    .chain([set(&[eu])])
+    .collect()
+}
+
+/// The level rises. This home learns of a version that it lost, takes an offer, and follows another home.
+fn with_topic_ids(tenant: &str, namespace: &str) -> [ControlChange; 4] {
+    let lives = (1..=4)
+        .flat_map(|node| [u128::from(node), 99].map(|life| (NodeId(node), Incarnation::from_u128(life))));
+    let ControlChange::Follow { from, mut told, copies, seed } = follow(tenant, namespace) else {
+        unreachable!("`follow` makes that variant")
+    };
+    let past = HomeVersion { epoch: 11, home: region("eu"), version: 900 };
+    let revision = TopicRevision { id: Some(TopicId::from_u128(4)), settings_at: UnixMs(6) };
+    let revisions = vec![NamespaceRevision { settings_at: UnixMs(5), topics: vec![revision] }];
+    let at = HomeVersion { version: 901, ..past.clone() };
+    let offer = Box::new(TenantOffer { tenant: tenant.to_owned(), at, namespaces: told.namespaces.clone() });
+    let deleted = TopicIdentity { birth: Birth { region: from.clone(), group: GroupId(2) }, id: None };
+    let deletion = |topic| Deletion { namespace: namespace.to_owned(), topic };
+    let history = Box::new(TenantHistory {
+        changed_at: UnixMs(7),
+        restored_from: Some(told.at.clone()),
+        revisions: revisions.clone(),
+        deletions: vec![deletion(Some(("gone".into(), deleted))), deletion(None)],
+    });
+    told.at.epoch = 12;
+    [
+        ControlChange::RaiseFeatureLevel { level: FeatureLevel::LATEST, checked: lives.collect() },
+        ControlChange::AdvanceHomeVersion { tenant: tenant.to_owned(), past },
+        ControlChange::TakeOfferWithRevisions { from: from.clone(), offer, revisions, copies, seed },
+        ControlChange::FollowWithHistory { from, told, history, copies, seed },
     ]
 }
 

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
+use meridian_model::feature::FeatureLevel;
 use meridian_model::home::TenantAsk;
 use meridian_model::{LogId, Region};
 use parking_lot::Mutex;
@@ -50,9 +51,9 @@ pub trait Ingress: Send + Sync + 'static {
     /// Whether this region can tell what it has applied: a quorum confirmed something, and it was applied here.
     async fn probe(&self) -> bool;
 
-    /// Takes what a region's control group says of tenants. Returns of which it should say more. What is not believed
+    /// Takes what a region's control group says of tenants over a link at this level. Returns of which it should say more. What is not believed
     /// is left. By default nothing is. Cancel safe: a change that was proposed may be made nevertheless.
-    async fn hear(&self, _from: &Region, _tidings: Tidings) -> Vec<TenantAsk> {
+    async fn hear(&self, _from: &Region, _level: FeatureLevel, _tidings: Tidings) -> Vec<TenantAsk> {
         Vec::new()
     }
 }

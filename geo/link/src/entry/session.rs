@@ -162,9 +162,9 @@ impl<'a> Session<'a> {
                 Ok(())
             }
             Said::Tidings(tidings) => {
-                let (ingress, from) = (&self.entry.ingress, self.hello.from.clone());
+                let (ingress, from, level) = (&self.entry.ingress, self.hello.from.clone(), self.level);
                 if self.tidings.len() < TIDINGS_MAX {
-                    self.tidings.push(async move { ingress.hear(&from, tidings).await }.boxed());
+                    self.tidings.push(async move { ingress.hear(&from, level, tidings).await }.boxed());
                 }
                 Ok(())
             }

@@ -128,7 +128,7 @@ impl Exit {
                 dialed = dialed(&mut self.dial) => Some(self.dialed(dialed)),
                 heard = heard(&mut self.heard) => match heard {
                     Some(Heard::Asks(asks)) if self.outbound.welcomed => {
-                        let told = self.telling.answer(&asks);
+                        let told = self.telling.answer(&asks, self.outbound.level);
                         self.outbound.control.extend(told);
                         None
                     }
@@ -172,7 +172,8 @@ impl Exit {
         }
         if ticks.is_multiple_of(TELL_TICKS) {
             let listens = self.outbound.may_tell();
-            self.outbound.control.extend(self.telling.due(now_ms, listens));
+            let due = self.telling.due(now_ms, listens, self.outbound.level);
+            self.outbound.control.extend(due);
             self.tell_acks(now_ms);
         }
         if ticks.is_multiple_of(STATUS_TICKS) {

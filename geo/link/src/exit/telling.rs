@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_model::Region;
+use meridian_model::feature::FeatureLevel;
 use meridian_model::home::TenantAsk;
 
 use crate::{Said, Teller, Tidings};
@@ -16,7 +17,8 @@ pub(crate) const ASKS_MAX: usize = 16;
 pub(super) struct Telling {
     teller: Arc<dyn Teller>,
     to: Region,
-    mark: Option<u64>,
+    /// The teller's mark and the link's level for which `known` was made.
+    mark: Option<(u64, FeatureLevel)>,
     again_at: u64,
     known: Vec<Tidings>,
 }
@@ -27,15 +29,15 @@ impl Telling {
     }
 
     /// What is to be said now. `listens`: the stream stands, and has room.
-    pub(super) fn due(&mut self, now_ms: u64, listens: bool) -> Vec<Said> {
-        let mark = self.teller.mark();
+    pub(super) fn due(&mut self, now_ms: u64, listens: bool, level: FeatureLevel) -> Vec<Said> {
+        let mark = self.teller.mark().map(|mark| (mark, level));
         if !listens || mark.is_none() {
             // Whoever listens next hears everything.
             (self.mark, self.again_at) = (None, now_ms);
             return Vec::new();
         }
         let changed = mark != self.mark && {
-            let tidings = self.teller.tidings(&self.to);
+            let tidings = self.teller.tidings(&self.to, level);
             self.mark = mark;
             let changed = tidings != self.known;
             self.known = tidings;
@@ -49,9 +51,9 @@ impl Telling {
     }
 
     /// Answers, and says soon again how much there is: more may be wanted.
-    pub(super) fn answer(&mut self, asks: &[TenantAsk]) -> Vec<Said> {
+    pub(super) fn answer(&mut self, asks: &[TenantAsk], level: FeatureLevel) -> Vec<Said> {
         self.again_at = if asks.len() > ASKS_MAX { 0 } else { self.again_at };
-        let told = asks.iter().take(ASKS_MAX).filter_map(|ask| self.teller.tell(&self.to, ask));
-        told.map(|told| Said::Tidings(Tidings::Told(Box::new(told)))).collect()
+        let told = asks.iter().take(ASKS_MAX).filter_map(|ask| self.teller.tell(&self.to, ask, level));
+        told.map(Said::Tidings).collect()
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use meridian_commitlog::Origins;
 use meridian_geo_link::{Acks, Door, DoorParts, Ingress, Place, Refusal, Tidings, Wanted, open_door};
+use meridian_model::feature::FeatureLevel;
 use meridian_model::home::TenantAsk;
 use meridian_model::{GroupId, NodeId, Region};
 use meridian_publish::{Leader, RouteError};
@@ -82,7 +83,7 @@ impl Ingress for Ways {
         self.routing.control.linearizable(PROBE_MAX).await.is_ok()
     }
 
-    async fn hear(&self, from: &Region, tidings: Tidings) -> Vec<TenantAsk> {
-        self.homes.hear(from, tidings).await
+    async fn hear(&self, from: &Region, level: FeatureLevel, tidings: Tidings) -> Vec<TenantAsk> {
+        self.homes.hear(from, level, tidings).await
     }
 }

@@ -103,7 +103,7 @@ pub(crate) fn room(parts: GeoParts, life: &Life) -> GeoRoom {
     });
     let tunnels = Tunnels::new(own, Arc::clone(&parts.links), told);
     let origins = Arc::clone(&parts.origins);
-    let homes = Homes { control: Arc::clone(&routing.control) };
+    let homes = Homes::new(Arc::clone(&routing.control));
     let shared = Arc::clone(&parts.shared);
     let ways = Arc::new(Ways { routing, origins, clocks, tunnels, homes, shared });
     let brings = Brings { doors: Arc::clone(&ways) as _ };
@@ -143,7 +143,7 @@ async fn work(parts: GeoParts, ways: Arc<Ways>, auditor: Auditor, life: Life) {
         shared: parts.shared,
         log: Arc::clone(&registry) as _,
         carrier,
-        teller: Arc::new(Homes { control: Arc::clone(&control) }),
+        teller: Arc::new(Homes::new(Arc::clone(&control))),
         publishing: parts.publishing,
         clock: Arc::clone(&parts.clock),
         seed: parts.seed,

@@ -16,6 +16,7 @@ pub(crate) struct Bounds {
     pub(crate) subscriptions_topic_max: usize,
     pub(crate) subscriptions_max: usize,
     pub(crate) ended_max: usize,
+    pub(crate) deletions_max: usize,
     pub(crate) links_max: usize,
     pub(crate) epoch_max: u32,
 }
@@ -34,6 +35,7 @@ impl Default for Bounds {
             subscriptions_topic_max: limits::SUBSCRIPTIONS_TOPIC_MAX,
             subscriptions_max: limits::SUBSCRIPTIONS_MAX,
             ended_max: limits::SUBSCRIPTIONS_ENDED_MAX,
+            deletions_max: limits::HOME_DELETIONS_MAX,
             links_max: limits::LINKS_MAX,
             epoch_max: u32::MAX,
         }

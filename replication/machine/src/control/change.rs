@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use meridian_geo_protocol::{Leg, RouteEpoch};
 use meridian_model::feature::FeatureLevel;
-use meridian_model::home::{TenantOffer, TenantTold};
+use meridian_model::home::{HomeVersion, NamespaceRevision, TenantHistory, TenantOffer, TenantTold};
 use meridian_model::link::Link;
 use meridian_model::subscription::Birth;
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, NodeRecord, Retention};
@@ -377,6 +377,39 @@ pub enum ControlChange {
         /// The nodes that reported support for it. Refused if the cluster has any other.
         checked: Vec<(NodeId, Incarnation)>,
     },
+    /// As `Follow`, which it replaces at feature level 2: it deletes only what a deletion record names.
+    FollowWithHistory {
+        /// The region that sent it.
+        from: Region,
+        /// The tenant's shared state.
+        told: Box<TenantTold>,
+        /// Its topic ids and deletion records.
+        history: Box<TenantHistory>,
+        /// How many replicas new partitions get.
+        copies: u32,
+        /// Randomness for the log ids, drawn by the proposer.
+        seed: u128,
+    },
+    /// As `TakeOffer`, with topic ids and the age of the offered settings.
+    TakeOfferWithRevisions {
+        /// The region that sent it.
+        from: Region,
+        /// What is offered.
+        offer: Box<TenantOffer>,
+        /// One for each namespace of the offer.
+        revisions: Vec<NamespaceRevision>,
+        /// How many replicas new partitions get.
+        copies: u32,
+        /// Randomness for the log ids, drawn by the proposer.
+        seed: u128,
+    },
+    /// Move a home that was rolled back past a version of its own that another region knows.
+    AdvanceHomeVersion {
+        /// Which tenant.
+        tenant: String,
+        /// The version that the other region knows. Refused unless it is newer than the one here.
+        past: HomeVersion,
+    },
 }
 
 impl ControlChange {
@@ -420,12 +453,15 @@ impl ControlChange {
             ControlChange::SetNamespaceIdling { .. } => 34,
             ControlChange::FormAtLevel { .. } => 35,
             ControlChange::RaiseFeatureLevel { .. } => 36,
+            ControlChange::FollowWithHistory { .. } => 37,
+            ControlChange::TakeOfferWithRevisions { .. } => 38,
+            ControlChange::AdvanceHomeVersion { .. } => 39,
         }
     }
 }
 
 /// The newest kind that this build knows.
-pub(crate) const KIND_LAST: u8 = 36;
+pub(crate) const KIND_LAST: u8 = 39;
 
 impl ControlCommand {
     pub(crate) fn encode(&self) -> Bytes {

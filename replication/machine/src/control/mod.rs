@@ -47,7 +47,7 @@ pub use self::change::{ControlChange, ControlCommand};
 pub use self::core::Cluster;
 use self::core::Core;
 pub use self::duty::Duty;
-pub use self::home::{HomeAct, Standing, TenantHome};
+pub use self::home::{HomeAct, Received, Standing, TenantHome};
 use self::log::ControlLog;
 pub use self::placement::{Assignment, Candidate, assign};
 pub use self::producer::{NamedProducer, producer_id};
@@ -146,6 +146,10 @@ pub struct ControlMachine {
     /// Of every tenant that shares something with other regions.
     homes: BTreeMap<String, TenantHome>,
     standings: BTreeMap<home::Subject, Standing>,
+    /// Of shared topics and namespaces, from feature level 2 on.
+    revisions: BTreeMap<home::Subject, home::Revision>,
+    /// By tenant, from feature level 2 on.
+    ledgers: BTreeMap<String, home::Ledger>,
     /// Regions that were given up, and since when.
     lost: BTreeMap<Region, UnixMs>,
     /// Of every subscription that regions share.
@@ -190,6 +194,8 @@ impl ControlMachine {
             routes: None,
             homes: BTreeMap::new(),
             standings: BTreeMap::new(),
+            revisions: BTreeMap::new(),
+            ledgers: BTreeMap::new(),
             lost: BTreeMap::new(),
             shared: BTreeMap::new(),
             ended: BTreeMap::new(),
@@ -331,7 +337,16 @@ impl ControlMachine {
                 self.follow(from, told, (*copies, *seed), effects)
             }
             ControlChange::TakeOffer { from, offer, copies, seed } => {
-                self.take_offer(from, offer, (*copies, *seed), effects)
+                self.take_offer(from, (offer, &[]), (*copies, *seed), effects)
+            }
+            ControlChange::FollowWithHistory { from, told, history, copies, seed } => {
+                self.follow_with_history(from, (told, history), (*copies, *seed), effects)
+            }
+            ControlChange::TakeOfferWithRevisions { from, offer, revisions, copies, seed } => {
+                self.take_offer(from, (offer, revisions), (*copies, *seed), effects)
+            }
+            ControlChange::AdvanceHomeVersion { tenant, past } => {
+                self.advance_home_version(tenant, past, effects)
             }
             ControlChange::SettleOrphan { topic, adopt, .. } => self.settle_orphan(topic, *adopt, effects),
             ControlChange::SetRegionLost { region, lost } => self.set_region_lost(region, *lost, effects),

@@ -125,6 +125,9 @@ impl<'a> Asked<'a> {
             | ControlChange::RaiseFeatureLevel { .. }
             | ControlChange::SetNamespaceIdling { .. }
             | ControlChange::Follow { .. }
+            | ControlChange::FollowWithHistory { .. }
+            | ControlChange::TakeOfferWithRevisions { .. }
+            | ControlChange::AdvanceHomeVersion { .. }
             | ControlChange::TakeOffer { .. } => return None,
             ControlChange::CreateTenant { name, request_id }
             | ControlChange::DeleteTenant { name, request_id } => {

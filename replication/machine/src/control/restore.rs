@@ -9,7 +9,7 @@ use meridian_model::topology::{NodeRecord, Topic};
 use super::core::Core;
 use super::delivery::TopicDelivery;
 use super::duty::DutyRow;
-use super::home::{StandingRow, TenantHome};
+use super::home::{Ledger, Revision, StandingRow, TenantHome};
 use super::idling::IdlingInNamespace;
 use super::log::ControlLog;
 use super::lost::LostRegion;
@@ -226,6 +226,14 @@ impl ControlMachine {
             Table::Standing => {
                 let StandingRow { subject, standing } = StandingRow::decode(row)?;
                 self.standings.insert(subject, standing);
+            }
+            Table::Revision => {
+                let revision = Revision::decode(row)?;
+                self.revisions.insert(revision.subject.clone(), revision);
+            }
+            Table::HomeLedger => {
+                let ledger = Ledger::decode(row)?;
+                self.ledgers.insert(ledger.tenant.clone(), ledger);
             }
             Table::LostRegion => {
                 let LostRegion { region, since } = LostRegion::decode(row)?;

@@ -93,6 +93,11 @@ impl ControlMachine {
         let Some(birth) = self.forget_shared(topic, name, effects) else { return };
         let ended = EndedSubscription { birth, ended_at: self.core.applied_index };
         effects.push(ended.put());
+        if self.has_topic_ids() {
+            // A restored region repeats control indexes. Such a birth has the same key, and its row was just replaced.
+            self.ended
+                .retain(|known, _| (&known.region, known.index) != (&ended.birth.region, ended.birth.index));
+        }
         self.ended.insert(ended.birth, ended.ended_at);
         if self.ended.len() > self.bounds.ended_max {
             let oldest = self.ended.iter().min_by_key(|(birth, at)| (**at, *birth));

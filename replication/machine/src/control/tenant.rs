@@ -129,6 +129,7 @@ impl ControlMachine {
         self.forget_policy_of(tenant, name, effects);
         self.forget_idling_in(tenant, name, effects);
         self.forget_standing(Subject::namespace(tenant, name), effects);
+        self.forget_revision(&Subject::namespace(tenant, name), effects);
         Ok(ControlDone::Changed)
     }
 

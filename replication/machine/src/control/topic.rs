@@ -143,6 +143,7 @@ impl ControlMachine {
         self.forget_subscriptions_of(name, effects);
         self.forget_delivery_of(name, effects);
         self.forget_standing(Subject::topic(name), effects);
+        self.forget_revision(&Subject::topic(name), effects);
         Ok(ControlDone::Changed)
     }
 

@@ -2,22 +2,27 @@
 
 use meridian_geo_link::Tidings;
 use meridian_model::home::{
-    Birth, HomeVersion, NamespaceTold, TenantAsk, TenantDigest, TenantOffer, TenantTold, TopicTold,
+    HomeVersion, NamespaceTold, TenantAsk, TenantDigest, TenantOffer, TenantTold, TopicTold,
 };
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, Retention};
-use meridian_model::{GroupId, Region, RegionSet, limits};
+use meridian_model::{Region, RegionSet, UnixMs, limits};
 use meridian_proto::geo as pb;
 use meridian_proto::geo::link_request::Said;
 
-use super::region_from;
+use super::history::{self, birth_from};
+use super::{optional, region_from};
 
 pub(super) fn tidings(tidings: Tidings) -> Said {
     match tidings {
         Tidings::Digests(digests) => {
-            let digest = |TenantDigest { tenant, at }| pb::TenantDigest { tenant, at: Some(version(at)) };
+            let digest = |TenantDigest { tenant, at, changed_at }| pb::TenantDigest {
+                tenant,
+                at: Some(version(at)),
+                changed_at_ms: changed_at.0,
+            };
             Said::Digests(pb::TenantDigests { tenants: digests.into_iter().map(digest).collect() })
         }
-        Tidings::Told(told) => {
+        Tidings::Told(told, known) => {
             let TenantTold { tenant, at, base, heir, namespaces, elsewhere, asked } = *told;
             Said::Told(pb::TenantTold {
                 tenant,
@@ -27,19 +32,30 @@ pub(super) fn tidings(tidings: Tidings) -> Said {
                 namespaces: namespaces.into_iter().map(namespace).collect(),
                 elsewhere,
                 asked,
+                history: known.map(|known| history::history(*known)),
             })
         }
-        Tidings::Offer(offer) => {
+        Tidings::Offer(offer, revisions) => {
             let TenantOffer { tenant, at, namespaces } = *offer;
             let namespaces = namespaces.into_iter().map(namespace).collect();
-            Said::Offered(pb::TenantOffer { tenant, at: Some(version(at)), namespaces })
+            Said::Offered(pb::TenantOffer {
+                tenant,
+                at: Some(version(at)),
+                namespaces,
+                revisions: history::revisions(revisions),
+            })
         }
     }
 }
 
 pub(super) fn digests_from(sent: pb::TenantDigests) -> Option<Tidings> {
-    let digest =
-        |sent: pb::TenantDigest| Some(TenantDigest { tenant: sent.tenant, at: version_from(sent.at?)? });
+    let digest = |sent: pb::TenantDigest| {
+        Some(TenantDigest {
+            tenant: sent.tenant,
+            at: version_from(sent.at?)?,
+            changed_at: UnixMs(sent.changed_at_ms),
+        })
+    };
     sent.tenants.into_iter().map(digest).collect::<Option<_>>().map(Tidings::Digests)
 }
 
@@ -48,11 +64,8 @@ pub(super) fn told_from(sent: pb::TenantTold) -> Option<Tidings> {
         "" => None,
         name => Some(region_from(name)?),
     };
-    let base = match sent.base {
-        None => None,
-        Some(base) => Some(version_from(base)?),
-    };
-    Some(Tidings::Told(Box::new(TenantTold {
+    let base = optional(sent.base, version_from)?;
+    let told = TenantTold {
         tenant: sent.tenant,
         at: version_from(sent.at?)?,
         base,
@@ -60,29 +73,36 @@ pub(super) fn told_from(sent: pb::TenantTold) -> Option<Tidings> {
         namespaces: namespaces_from(sent.namespaces)?,
         elsewhere: sent.elsewhere,
         asked: sent.asked,
-    })))
+    };
+    Some(Tidings::Told(Box::new(told), optional(sent.history, history::history_from)?.map(Box::new)))
 }
 
 pub(super) fn offer_from(sent: pb::TenantOffer) -> Option<Tidings> {
     let (at, namespaces) = (version_from(sent.at?)?, namespaces_from(sent.namespaces)?);
-    Some(Tidings::Offer(Box::new(TenantOffer { tenant: sent.tenant, at, namespaces })))
+    Some(Tidings::Offer(
+        Box::new(TenantOffer { tenant: sent.tenant, at, namespaces }),
+        history::revisions_from(sent.revisions)?,
+    ))
 }
 
 pub(super) fn asks(asks: Vec<TenantAsk>) -> pb::TenantAsks {
-    let ask = |TenantAsk { tenant, shared }| pb::TenantAsk { tenant, shared };
+    let ask =
+        |TenantAsk { tenant, shared, newer }| pb::TenantAsk { tenant, shared, newer: newer.map(version) };
     pb::TenantAsks { tenants: asks.into_iter().map(ask).collect() }
 }
 
-pub(super) fn asks_from(sent: pb::TenantAsks) -> Vec<TenantAsk> {
-    let ask = |pb::TenantAsk { tenant, shared }| TenantAsk { tenant, shared };
+pub(super) fn asks_from(sent: pb::TenantAsks) -> Option<Vec<TenantAsk>> {
+    let ask = |pb::TenantAsk { tenant, shared, newer }| {
+        Some(TenantAsk { tenant, shared, newer: optional(newer, version_from)? })
+    };
     sent.tenants.into_iter().map(ask).collect()
 }
 
-fn version(HomeVersion { epoch, home, version }: HomeVersion) -> pb::HomeVersion {
+pub(super) fn version(HomeVersion { epoch, home, version }: HomeVersion) -> pb::HomeVersion {
     pb::HomeVersion { epoch, home: home.into(), version }
 }
 
-fn version_from(pb::HomeVersion { epoch, home, version }: pb::HomeVersion) -> Option<HomeVersion> {
+pub(super) fn version_from(pb::HomeVersion { epoch, home, version }: pb::HomeVersion) -> Option<HomeVersion> {
     Some(HomeVersion { epoch, home: region_from(&home)?, version })
 }
 
@@ -131,10 +151,10 @@ fn namespaces_from(sent: Vec<pb::NamespaceTold>) -> Option<Vec<NamespaceTold>> {
 }
 
 fn topic(told: TopicTold) -> pb::TopicTold {
-    let TopicTold { topic, birth: Birth { region, group }, partitions, retention, delivery } = told;
+    let TopicTold { topic, birth, partitions, retention, delivery } = told;
     pb::TopicTold {
         topic,
-        birth: Some(pb::Birth { region: region.into(), group: group.0 }),
+        birth: Some(history::birth(birth)),
         partitions,
         retention_age_ms: retention.age_ms,
         retention_bytes: retention.bytes,
@@ -144,10 +164,9 @@ fn topic(told: TopicTold) -> pb::TopicTold {
 }
 
 fn topic_from(sent: pb::TopicTold) -> Option<TopicTold> {
-    let pb::Birth { region, group } = sent.birth?;
     Some(TopicTold {
         topic: sent.topic,
-        birth: Birth { region: region_from(&region)?, group: GroupId(group) },
+        birth: birth_from(sent.birth?)?,
         partitions: sent.partitions,
         retention: Retention { age_ms: sent.retention_age_ms, bytes: sent.retention_bytes },
         delivery: DeliveryPolicy { delay_ms_max: sent.delay_ms_max, ttl_ms: sent.ttl_ms },

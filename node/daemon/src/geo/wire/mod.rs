@@ -3,6 +3,7 @@
 mod acks;
 mod audit;
 mod bring;
+mod history;
 mod homes;
 mod refusal;
 mod speech;
@@ -29,6 +30,11 @@ pub(super) fn head(head: Head) -> Bytes {
 
 pub(super) fn log_from(bytes: &Bytes) -> Option<LogId> {
     bytes[..].try_into().ok().map(LogId)
+}
+
+/// Parses a field that may be absent. The outer `None`: it is present and malformed.
+fn optional<S, T>(sent: Option<S>, parse: impl FnOnce(S) -> Option<T>) -> Option<Option<T>> {
+    sent.map_or(Some(None), |sent| parse(sent).map(Some))
 }
 
 fn region_from(name: &str) -> Option<Region> {

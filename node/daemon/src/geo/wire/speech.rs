@@ -158,7 +158,7 @@ pub(in crate::geo) fn heard_from(sent: pb::LinkResponse) -> Option<Heard> {
             Heard::Refused { lane, session, why: refusal_from(why?)? }
         }
         Answered::Probed(pb::Probe { probe }) => Heard::Probed { probe },
-        Answered::Asks(asks) => Heard::Asks(homes::asks_from(asks)),
+        Answered::Asks(asks) => Heard::Asks(homes::asks_from(asks)?),
         Answered::Acks(told) => Heard::Acks(Box::new(answer_from(told)?)),
         Answered::Dismissed(sent) => Heard::Dismissed(dismissal_from(sent)?),
     })

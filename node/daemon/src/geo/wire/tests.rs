@@ -12,11 +12,14 @@ use meridian_geo_protocol::link::Heartbeat;
 use meridian_geo_protocol::{AckEpoch, AckSet, Refused, RouteEpoch, Told};
 use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{
-    Birth, HomeVersion, NamespaceTold, TenantAsk, TenantDigest, TenantOffer, TenantTold, TopicTold,
+    Birth, Deletion, HomeVersion, NamespaceRevision, NamespaceTold, TenantAsk, TenantDigest, TenantHistory,
+    TenantOffer, TenantTold, TopicIdentity, TopicRevision, TopicTold,
 };
 use meridian_model::subscription;
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, Retention};
-use meridian_model::{ClusterId, GroupId, Head, LogId, Offset, Region, RegionSet, TopicName, UnixMs};
+use meridian_model::{
+    ClusterId, GroupId, Head, LogId, Offset, Region, RegionSet, TopicId, TopicName, UnixMs,
+};
 use meridian_proto::geo as pb;
 use prost::Message;
 
@@ -48,6 +51,39 @@ fn refusals() -> Vec<Refusal> {
     ]
 }
 
+fn identity() -> TopicIdentity {
+    TopicIdentity { birth: Birth { region: region("c"), group: GroupId(5) }, id: Some(TopicId::from_u128(6)) }
+}
+
+fn history() -> TenantHistory {
+    let topics = vec![TopicRevision { id: identity().id, settings_at: UnixMs(3) }, TopicRevision::default()];
+    let deletion = |topic| Deletion { namespace: "n".into(), topic };
+    TenantHistory {
+        changed_at: UnixMs(4),
+        restored_from: Some(HomeVersion { epoch: 1, home: region("a"), version: 2 }),
+        revisions: vec![NamespaceRevision { settings_at: UnixMs(2), topics }],
+        deletions: vec![deletion(Some(("y".into(), identity()))), deletion(None)],
+    }
+}
+
+#[test]
+fn malformed_deletion_records_are_refused() {
+    let broken: [fn(&mut pb::TenantHistory); 5] = [
+        |sent| sent.deletions[0].identity = None,
+        |sent| sent.deletions[0].topic.clear(),
+        |sent| sent.deletions[1].namespace = "a b".into(),
+        |sent| sent.revisions[0].topics[0].id = Bytes::from_static(b"short"),
+        |sent| {
+            sent.deletions = vec![sent.deletions[1].clone(); meridian_model::limits::HOME_DELETIONS_MAX + 1]
+        },
+    ];
+    for change in broken {
+        let mut sent = super::history::history(history());
+        change(&mut sent);
+        assert_eq!(super::history::history_from(sent), None);
+    }
+}
+
 fn tidings() -> [Tidings; 4] {
     let at = |version| HomeVersion { epoch: 3, home: region("a"), version };
     let retention = Retention { age_ms: Some(7), bytes: None };
@@ -68,10 +104,10 @@ fn tidings() -> [Tidings; 4] {
     };
     let offer = TenantOffer { tenant: "t".into(), at: at(9), namespaces: namespaces.clone() };
     [
-        Tidings::Digests(vec![TenantDigest { tenant: "t".into(), at: at(2) }]),
-        Tidings::Told(Box::new(told(None, None))),
-        Tidings::Told(Box::new(told(Some(at(1)), Some(region("b"))))),
-        Tidings::Offer(Box::new(offer)),
+        Tidings::Digests(vec![TenantDigest { tenant: "t".into(), at: at(2), changed_at: UnixMs(4) }]),
+        Tidings::Told(Box::new(told(None, None)), None),
+        Tidings::Told(Box::new(told(Some(at(1)), Some(region("b")))), Some(Box::new(history()))),
+        Tidings::Offer(Box::new(offer), history().revisions),
     ]
 }
 
@@ -135,7 +171,11 @@ fn what_is_answered_arrives_as_it_was_answered() {
     let watermark = Heard::Watermark { lane: 1, session: 2, watermark: Offset(3), head: Head([4; 32]) };
     let mut answers = vec![Heard::Welcome(welcome), watermark, Heard::Probed { probe: 5 }];
     answers.extend(Dismissal::ALL.map(Heard::Dismissed));
-    answers.push(Heard::Asks(vec![TenantAsk { tenant: "t".into(), shared: vec!["n".into()] }]));
+    answers.push(Heard::Asks(vec![TenantAsk {
+        tenant: "t".into(),
+        shared: vec!["n".into()],
+        newer: history().restored_from,
+    }]));
     answers.extend(refusals().into_iter().map(|why| Heard::Refused { lane: 1, session: 2, why }));
     for each in answers {
         let bytes = heard(each.clone()).encode_to_vec();

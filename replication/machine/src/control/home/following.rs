@@ -1,8 +1,8 @@
 //! Following the home: what it says becomes so here. Nothing is destroyed that the home did not know and delete.
 
 use meridian_model::TopicName;
-use meridian_model::home::{HomeVersion, NamespaceTold, TenantTold, TopicTold};
-use meridian_model::{Region, RegionSet, limits};
+use meridian_model::home::{Deletion, HomeVersion, NamespaceTold, TenantTold, TopicTold};
+use meridian_model::{Region, RegionSet, UnixMs, limits};
 
 use super::super::{ControlDone, ControlMachine, ControlRefusal};
 use super::{Standing, Subject, TenantHome};
@@ -10,7 +10,7 @@ use crate::Effect;
 
 /// How something that a home listed relates to what is told now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Past {
+pub(super) enum Past {
     /// The home knew it: what it does not list any more, it deleted.
     Known,
     /// Two regions made themselves home without knowing of each other: what only this one has is offered.
@@ -21,7 +21,7 @@ enum Past {
 
 impl Past {
     /// `since`: when it was listed. What did not fit here may come from a home long before the last one that was heard.
-    fn of(since: &HomeVersion, told: &TenantTold) -> Self {
+    pub(super) fn of(since: &HomeVersion, told: &TenantTold) -> Self {
         let contains = |base: &HomeVersion| base.is_of_one_reign(since) && base.version >= since.version;
         let contained = told.base.as_ref().is_some_and(contains);
         match told.at.is_of_one_reign(since) || contained || planted!(HomeDeletesUnknown) {
@@ -44,6 +44,8 @@ impl Past {
 /// One time of following.
 struct Round<'a> {
     told: &'a TenantTold,
+    /// The home's deletion records. `None` at feature level 1.
+    deletions: Option<&'a [Deletion]>,
     /// Of each new partition.
     copies: u32,
     seed: u128,
@@ -51,6 +53,18 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
+    /// A home that was rolled back repeats version numbers, so where there are deletion records these prove nothing.
+    fn past(&self, since: &HomeVersion) -> Past {
+        match Past::of(since, self.told) {
+            Past::Known if self.deletions.is_some() => Past::Lost,
+            past => past,
+        }
+    }
+
+    fn deletes_namespace(&self, namespace: &str) -> bool {
+        self.deletions.into_iter().flatten().any(|it| it.topic.is_none() && it.namespace == namespace)
+    }
+
     fn misfit(&mut self, what: &str, refusal: &ControlRefusal) {
         if self.misfits.len() < limits::HOME_MISFITS_MAX {
             self.misfits.push(format!("{what}: {refusal}"));
@@ -59,32 +73,60 @@ impl Round<'_> {
 }
 
 impl ControlMachine {
-    /// Takes what a region says of a tenant whose home is elsewhere. What does not fit here is noted, and the rest is
-    /// done all the same.
+    /// Takes what a region says of a tenant whose home is elsewhere, at feature level 1.
     pub(in crate::control) fn follow(
         &mut self,
         from: &Region,
         told: &TenantTold,
-        (copies, seed): (u32, u128),
+        drawn: (u32, u128),
         effects: &mut Vec<Effect>,
     ) -> Result<ControlDone, ControlRefusal> {
+        if self.has_topic_ids() {
+            return Err(ControlRefusal::conflict(
+                "the feature level rose since this was proposed: ask again",
+            ));
+        }
+        let here = self.admit_told(from, told, UnixMs(0))?;
+        self.step_down(&told.tenant, effects);
+        self.apply_told(&here, told, None, drawn, effects);
+        Ok(ControlDone::Changed)
+    }
+
+    /// Refuses what the sender may not say, or what is not new. Returns this region.
+    pub(super) fn admit_told(
+        &self,
+        from: &Region,
+        told: &TenantTold,
+        changed_at: UnixMs,
+    ) -> Result<Region, ControlRefusal> {
         let here = self.here()?.clone();
         if self.teller(&told.at.home, &here) != Some(from) && !planted!(HomeBelievesAnyone) {
             let why = format!("by the routes {from} does not speak for {}", told.at.home);
             return Err(ControlRefusal::conflict(why));
         }
-        let known = self.homes.get(&told.tenant).cloned();
-        if known.as_ref().is_some_and(|row| !row.takes(&told.at)) {
+        let is_new = |row: &TenantHome| row.takes(&told.at) || self.is_refresh(row, &told.at, changed_at);
+        if !self.home(&told.tenant).is_none_or(is_new) {
             return Err(ControlRefusal::conflict("what is known here is as new"));
         }
         if let Some(namespace) = self.not_asked(told) {
             let why = format!("{namespace} is shared since this was asked for: ask again");
             return Err(ControlRefusal::conflict(why));
         }
-        if let Some(own) = known.as_ref().filter(|row| row.at.home == here) {
-            self.step_down(&told.tenant, &own.at, effects);
-        }
-        let mut round = Round { told, copies, seed, misfits: Vec::new() };
+        Ok(here)
+    }
+
+    /// Makes what is told hold here. What does not fit is noted, and the rest is done all the same. With `deletions`, the
+    /// absence of a topic or a namespace deletes nothing.
+    pub(super) fn apply_told(
+        &mut self,
+        here: &Region,
+        told: &TenantTold,
+        deletions: Option<&[Deletion]>,
+        (copies, seed): (u32, u128),
+        effects: &mut Vec<Effect>,
+    ) {
+        let known = self.homes.get(&told.tenant).cloned();
+        let mut round = Round { told, deletions, copies, seed, misfits: Vec::new() };
         if !(told.namespaces.is_empty() || self.tenants.contains_key(&told.tenant))
             && let Err(refusal) = self.create_tenant(&told.tenant, effects)
         {
@@ -95,8 +137,7 @@ impl ControlMachine {
                 .for_each(|namespace| self.follow_namespace(&mut round, namespace, effects));
             self.follow_absence(&mut round, effects);
         }
-        self.followed(&here, known, round, effects);
-        Ok(ControlDone::Changed)
+        self.followed(here, known, round, effects);
     }
 
     /// A namespace of which nothing is told, because it was not shared here when this was asked for.
@@ -134,13 +175,17 @@ impl ControlMachine {
         }
     }
 
-    /// This region was the home: everything that is shared was listed, by itself.
-    fn step_down(&mut self, tenant: &str, at: &HomeVersion, effects: &mut Vec<Effect>) {
+    /// If this region was the home: everything that is shared was listed, by itself.
+    pub(super) fn step_down(&mut self, tenant: &str, effects: &mut Vec<Effect>) {
+        let own = self.home(tenant).filter(|_| self.is_home_of(tenant));
+        let Some(at) = own.map(|row| row.at.clone()) else { return };
         for namespace in self.shared_of(tenant) {
             let topics = self.live_topics(tenant, &namespace);
             let topics: Vec<_> = topics
                 .filter(|topic| self.standing(&Subject::topic(&topic.name)) != Some(&Standing::Orphaned))
-                .map(|topic| (Subject::topic(&topic.name), Some(self.birth(topic)), topic.partitions.len()))
+                .map(|topic| {
+                    (Subject::topic(&topic.name), Some(self.identity(topic).birth), topic.partitions.len())
+                })
                 .collect();
             let itself = (Subject::namespace(tenant, &namespace), None, 0);
             for (subject, birth, partitions) in topics.into_iter().chain([itself]) {
@@ -166,7 +211,7 @@ impl ControlMachine {
         let absent: Vec<TopicName> =
             self.live_topics(tenant, namespace).map(|topic| topic.name.clone()).collect();
         for name in absent.into_iter().filter(|name| !listed(name)) {
-            self.unlisted(round.told, &name, effects);
+            self.unlisted(round, &name, effects);
         }
     }
 
@@ -235,7 +280,7 @@ impl ControlMachine {
         };
         let other = match self.standing(&Subject::topic(&name)) {
             Some(Standing::Listed { birth, since, .. }) => {
-                birth.as_ref() != Some(&told.birth) && Past::of(since, round.told) == Past::Known
+                birth.as_ref() != Some(&told.birth) && round.past(since) == Past::Known
             }
             _ => false,
         };
@@ -256,10 +301,10 @@ impl ControlMachine {
     }
 
     /// A topic that the home does not list.
-    fn unlisted(&mut self, told: &TenantTold, name: &TopicName, effects: &mut Vec<Effect>) {
+    fn unlisted(&mut self, round: &Round<'_>, name: &TopicName, effects: &mut Vec<Effect>) {
         let subject = Subject::topic(name);
         match self.standing(&subject) {
-            Some(Standing::Listed { since, .. }) => match Past::of(since, told).standing() {
+            Some(Standing::Listed { since, .. }) => match round.past(since).standing() {
                 Some(standing) => self.set_standing(subject, standing, effects),
                 // It lives, so nothing refuses this.
                 None => drop(self.delete_topic(name, effects)),
@@ -277,7 +322,7 @@ impl ControlMachine {
             let regions = self.namespace_regions(&told.tenant, &namespace).map(|said| &said.regions);
             let standing = self.standing(&Subject::namespace(&told.tenant, &namespace)).cloned();
             let past = match &standing {
-                Some(Standing::Listed { since, .. }) => Some(Past::of(since, told)),
+                Some(Standing::Listed { since, .. }) => Some(round.past(since)),
                 _ => None,
             };
             if listed {
@@ -288,6 +333,11 @@ impl ControlMachine {
                 self.forget_standings_of(&told.tenant, &namespace, effects);
             } else if past.is_some() && told.elsewhere.contains(&namespace) {
                 self.keep_to_itself(&told.tenant, &namespace, effects);
+            } else if matches!(standing, Some(Standing::Listed { .. } | Standing::Orphaned))
+                && round.deletes_namespace(&namespace)
+                && self.live_topics(&told.tenant, &namespace).next().is_none()
+            {
+                self.follow_namespace_deletion(round, &namespace, effects);
             } else if !matches!(standing, Some(Standing::Orphaned)) {
                 self.unlisted_namespace(round, &namespace, past, effects);
             }
@@ -304,18 +354,26 @@ impl ControlMachine {
         let tenant = round.told.tenant.as_str();
         let topics: Vec<TopicName> =
             self.live_topics(tenant, namespace).map(|topic| topic.name.clone()).collect();
-        topics.iter().for_each(|name| self.unlisted(round.told, name, effects));
+        topics.iter().for_each(|name| self.unlisted(round, name, effects));
         let lives = self.live_topics(tenant, namespace).next().is_some();
         let subject = Subject::namespace(tenant, namespace);
         match past.and_then(Past::standing) {
             Some(standing) => self.set_standing(subject, standing, effects),
             // Something in it was never known to the home.
             None if lives || past.is_none() => self.set_standing(subject, Standing::Offered, effects),
-            None => {
-                if let Err(refusal) = self.delete_namespace(tenant, namespace, effects) {
-                    round.misfit(&format!("namespace {namespace}, which its home deleted"), &refusal);
-                }
-            }
+            None => self.follow_namespace_deletion(round, namespace, effects),
+        }
+    }
+
+    /// Does not fit until the namespace's deleted topics are gone.
+    fn follow_namespace_deletion(
+        &mut self,
+        round: &mut Round<'_>,
+        namespace: &str,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Err(refusal) = self.delete_namespace(&round.told.tenant, namespace, effects) {
+            round.misfit(&format!("namespace {namespace}, which its home deleted"), &refusal);
         }
     }
 
@@ -326,10 +384,12 @@ impl ControlMachine {
         // Nothing is asked of other regions, so nothing refuses this.
         drop(self.set_namespace_regions((tenant, namespace), (&only, &RegionSet::Everywhere), None, effects));
         self.forget_standings_of(tenant, namespace, effects);
+        self.detach_identities(tenant, namespace, effects);
     }
 
     /// What is in a namespace is this region's own again.
     pub(super) fn forget_standings_of(&mut self, tenant: &str, namespace: &str, effects: &mut Vec<Effect>) {
+        self.pin_identities(tenant, namespace, effects);
         let topics: Vec<Subject> =
             self.live_topics(tenant, namespace).map(|topic| Subject::topic(&topic.name)).collect();
         let itself = Subject::namespace(tenant, namespace);

@@ -4,7 +4,12 @@
 //! producers, nodes and links.
 
 mod following;
+mod history;
+mod inference;
+mod ledger;
 mod offering;
+mod revision;
+mod settings;
 mod subject;
 mod telling;
 
@@ -14,6 +19,9 @@ use meridian_model::home::{Birth, HomeVersion};
 use meridian_model::{Region, TopicName, limits};
 use serde::{Deserialize, Serialize};
 
+pub use self::inference::Received;
+pub(super) use self::ledger::Ledger;
+pub(super) use self::revision::Revision;
 pub(super) use self::subject::Subject;
 use super::row::{Stored, join_key};
 use super::{ControlChange, ControlDone, ControlMachine, ControlRefusal};
@@ -67,7 +75,7 @@ pub enum Standing {
     },
     /// It was here before the home knew of it, and is offered to it.
     Offered,
-    /// It was changed here while another region became the home: an operator decides.
+    /// The home does not know it, because it took over without it or was rolled back: an operator decides.
     Orphaned,
 }
 
@@ -106,11 +114,17 @@ impl ControlMachine {
         self.homes.get(tenant)
     }
 
-    /// Topics of a tenant that were created here while another region became the home.
+    fn is_home_of(&self, tenant: &str) -> bool {
+        self.home(tenant).is_some_and(|row| Some(&row.at.home) == self.region())
+    }
+
+    /// Topics of a tenant that its home does not know, and did not delete.
     pub fn orphans<'a>(&'a self, tenant: &'a str) -> impl Iterator<Item = &'a TopicName> {
-        self.topics.keys().filter(move |name| {
-            name.tenant() == tenant && self.standing(&Subject::topic(name)) == Some(&Standing::Orphaned)
-        })
+        self.topics.keys().filter(move |name| name.tenant() == tenant && self.is_orphan(name))
+    }
+
+    fn is_orphan(&self, name: &TopicName) -> bool {
+        self.standing(&Subject::topic(name)) == Some(&Standing::Orphaned) || self.is_held(name)
     }
 
     /// The home that does not know a topic, which was created here while that region became the home. `None`: it is known,
@@ -169,6 +183,7 @@ impl ControlMachine {
             if let Some(oldest) = gone.min_by_key(|row| row.at.version).cloned() {
                 effects.push(oldest.delete());
                 self.homes.remove(&oldest.tenant);
+                self.forget_ledger(&oldest.tenant, effects);
             }
         }
     }
@@ -206,6 +221,11 @@ impl ControlMachine {
         let shared = self.is_shared(tenant, namespace);
         let done = self.change(change, effects)?;
         let stays_shared = self.is_shared(tenant, namespace);
+        if shared {
+            self.record(change, effects);
+        } else if stays_shared {
+            self.stamp_settings(&Subject::namespace(tenant, namespace), effects);
+        }
         if shared && !stays_shared {
             self.forget_standings_of(tenant, namespace, effects);
         }
@@ -258,7 +278,7 @@ impl ControlMachine {
     /// Something shared was changed here, which is its home, or becomes it with the first thing that is shared.
     fn changed_at_home(&mut self, tenant: &str, effects: &mut Vec<Effect>) {
         let Some(here) = self.region.clone() else { return };
-        let version = self.core.applied_index;
+        let version = self.next_version(tenant);
         let mut row = self.homes.get(tenant).cloned().unwrap_or_else(|| TenantHome {
             tenant: tenant.into(),
             at: HomeVersion { epoch: 1, home: here.clone(), version },
@@ -275,7 +295,15 @@ impl ControlMachine {
             row.at.version = version;
         }
         self.extend_reach(&mut row);
+        let now = self.core.last_stamp;
+        self.update_ledger(tenant, effects, |ledger| ledger.changed_at = Some(now));
         self.put_home(row, effects);
+    }
+
+    /// The version of a change made now: its control index, unless a lost version of this home was higher.
+    fn next_version(&self, tenant: &str) -> u64 {
+        let last = self.home(tenant).map_or(0, |row| row.at.version);
+        self.core.applied_index.max(last.saturating_add(1))
     }
 
     /// Regions that share something now are remembered.
@@ -352,7 +380,7 @@ impl ControlMachine {
             return Err(ControlRefusal::conflict(why));
         }
         row.heir = Some(heir.clone());
-        row.at.version = self.core.applied_index;
+        row.at.version = self.next_version(tenant);
         self.put_home(row, effects);
         Ok(())
     }
@@ -368,10 +396,16 @@ impl ControlMachine {
         let own: Vec<Subject> =
             self.standings.iter().filter(own).map(|(subject, _)| subject.clone()).collect();
         own.into_iter().for_each(|subject| self.forget_standing(subject, effects));
+        // A home that was rolled back does not know all versions below its present one.
+        let base = self.restored_from(tenant).or(known.as_ref().map(|row| &row.at)).cloned();
+        let now = self.core.last_stamp;
+        self.update_ledger(tenant, effects, |ledger| {
+            (ledger.changed_at, ledger.restored_from) = (Some(now), None)
+        });
         let mut row = TenantHome {
             tenant: tenant.into(),
             at: HomeVersion { epoch, home: here.clone(), version: self.core.applied_index },
-            base: known.as_ref().map(|row| row.at.clone()),
+            base,
             heir: None,
             reach: known.map(|row| row.reach).unwrap_or_default(),
             misfits: Vec::new(),

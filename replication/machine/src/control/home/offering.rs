@@ -1,10 +1,12 @@
 //! Taking what another region has and the home does not know; and what an operator decides of orphans.
 
-use meridian_model::home::{NamespaceTold, TenantOffer, TopicTold};
+use meridian_model::home::{
+    NamespaceRevision, NamespaceTold, TenantOffer, TopicIdentity, TopicRevision, TopicTold,
+};
 use meridian_model::{Region, TopicName};
 
 use super::super::{ControlDone, ControlMachine, ControlRefusal};
-use super::{Standing, Subject};
+use super::{Revision, Standing, Subject};
 use crate::Effect;
 
 impl ControlMachine {
@@ -12,23 +14,28 @@ impl ControlMachine {
     pub(in crate::control) fn take_offer(
         &mut self,
         from: &Region,
-        offer: &TenantOffer,
+        (offer, revisions): (&TenantOffer, &[NamespaceRevision]),
         drawn: (u32, u128),
         effects: &mut Vec<Effect>,
     ) -> Result<ControlDone, ControlRefusal> {
-        let here = self.here()?.clone();
+        self.here()?;
         if !self.is_current(from, offer) {
             return Err(ControlRefusal::conflict("the offer is not of today, or not for this region"));
         }
-        let own = self.home(&offer.tenant).is_some_and(|row| row.at.home == here);
-        for namespace in &offer.namespaces {
+        let own = self.is_home_of(&offer.tenant);
+        for (at, namespace) in offer.namespaces.iter().enumerate() {
             if self.take_namespace(from, &offer.tenant, (own, namespace), effects).is_err() {
                 continue;
             }
-            for topic in &namespace.topics {
+            let revision = revisions.get(at);
+            if let Some(revision) = revision {
+                self.take_newer_policy(&offer.tenant, (namespace, revision), effects);
+            }
+            for (position, topic) in namespace.topics.iter().enumerate() {
+                let revision = revision.and_then(|of| of.topics.get(position)).copied().unwrap_or_default();
                 if let Ok(name) = TopicName::new(&offer.tenant, &namespace.namespace, &topic.topic) {
                     // What does not fit stays offered, and is seen where it is.
-                    drop(self.take_topic(own, &name, topic, drawn, effects));
+                    drop(self.take_topic(own, &name, (topic, revision), drawn, effects));
                 }
             }
         }
@@ -36,6 +43,46 @@ impl ControlMachine {
             self.changed_at_home(&offer.tenant, effects);
         }
         Ok(ControlDone::Changed)
+    }
+
+    /// Whether an offered namespace, or a topic of it, has settings that are newer than those here.
+    pub(super) fn has_newer_settings(
+        &self,
+        tenant: &str,
+        offered: &NamespaceTold,
+        revision: &NamespaceRevision,
+    ) -> bool {
+        let newer = |(topic, revision): (&TopicTold, &TopicRevision)| {
+            let name = TopicName::new(tenant, &offered.namespace, &topic.topic);
+            name.is_ok_and(|name| self.is_newer(&name, topic, *revision))
+        };
+        let known = self.revision(&Subject::namespace(tenant, &offered.namespace));
+        revision.settings_at > known.settings_at || offered.topics.iter().zip(&revision.topics).any(newer)
+    }
+
+    fn is_newer(&self, name: &TopicName, offered: &TopicTold, revision: TopicRevision) -> bool {
+        let identity = TopicIdentity { birth: offered.birth.clone(), id: revision.id };
+        let same =
+            self.topic(name).is_some_and(|here| !here.deleting && self.identity(here).matches(&identity));
+        same && revision.settings_at > self.revision(&Subject::topic(name)).settings_at
+    }
+
+    /// An offered policy can only make the namespace keep more.
+    fn take_newer_policy(
+        &mut self,
+        tenant: &str,
+        (offered, revision): (&NamespaceTold, &NamespaceRevision),
+        effects: &mut Vec<Effect>,
+    ) {
+        let known = self.revision(&Subject::namespace(tenant, &offered.namespace));
+        if revision.settings_at <= known.settings_at {
+            return;
+        }
+        let widened = self.widened_namespace(tenant, offered);
+        if self.set_namespace_policy((tenant, &offered.namespace), widened, None, effects).is_ok() {
+            let ahead = !self.is_home_of(tenant);
+            self.put_revision(Revision { settings_at: revision.settings_at, ahead, ..known }, effects);
+        }
     }
 
     fn take_namespace(
@@ -67,11 +114,18 @@ impl ControlMachine {
         &mut self,
         own: bool,
         name: &TopicName,
-        offered: &TopicTold,
+        (offered, revision): (&TopicTold, TopicRevision),
         (copies, seed): (u32, u128),
         effects: &mut Vec<Effect>,
     ) -> Result<(), ControlRefusal> {
         let TopicTold { partitions, retention, delivery, .. } = *offered;
+        let known = self.revision(&Subject::topic(name));
+        let taken = Revision { settings_at: revision.settings_at, ahead: !own, ..known };
+        if self.is_newer(name, offered, revision) {
+            let (retention, delivery) = self.widened_topic(name, offered);
+            self.configure_topic(name, retention, delivery, None, effects)?;
+            self.put_revision(taken.clone(), effects);
+        }
         if let Some(known) = self.topics.get(name) {
             return match known.partitions.len() as u32 {
                 fewer if fewer < partitions => self.add_partitions(name, partitions, seed, effects).map(drop),
@@ -79,6 +133,10 @@ impl ControlMachine {
             };
         }
         self.create_topic(name, partitions, copies, retention, seed, effects)?;
+        // The topic keeps its identity, so that regions which have it as an orphan recognize it.
+        let minted = self.topic(name).filter(|_| own).and_then(|created| self.local_identity(created).id);
+        let identity = TopicIdentity { birth: offered.birth.clone(), id: revision.id.or(minted) };
+        self.put_revision(Revision { identity: Some(identity), ..taken }, effects);
         if delivery != self.own_delivery(name) {
             self.configure_topic(name, retention, delivery, None, effects)?;
         }
@@ -88,7 +146,7 @@ impl ControlMachine {
         Ok(())
     }
 
-    /// An operator says what becomes of a topic that was created here while another region became the home.
+    /// An operator says what becomes of a topic that its home does not know.
     pub(in crate::control) fn settle_orphan(
         &mut self,
         name: &TopicName,
@@ -96,13 +154,19 @@ impl ControlMachine {
         effects: &mut Vec<Effect>,
     ) -> Result<ControlDone, ControlRefusal> {
         let subject = Subject::topic(name);
-        if self.standing(&subject) != Some(&Standing::Orphaned) {
+        if !self.is_orphan(name) || (self.is_held(name) && !self.has_topic_ids()) {
             return Err(ControlRefusal::conflict(format!("{name} is no orphaned topic")));
         }
-        if !adopt {
-            return self.delete_topic(name, effects);
+        let own = self.is_home_of(name.tenant());
+        let dropped = (!adopt).then(|| self.delete_topic(name, effects)).transpose()?;
+        if !own {
+            // The home may list another topic of this name, which can be followed now.
+            self.update_ledger(name.tenant(), effects, |ledger| ledger.changed_at = None);
         }
-        let own = self.home(name.tenant()).is_some_and(|row| Some(&row.at.home) == self.region());
+        if let Some(done) = dropped {
+            return Ok(done);
+        }
+        self.pin_identities(name.tenant(), name.namespace(), effects);
         let namespace = Subject::namespace(name.tenant(), name.namespace());
         let orphaned = self.standing(&namespace) == Some(&Standing::Orphaned);
         for subject in [Some(subject), orphaned.then_some(namespace)].into_iter().flatten() {

@@ -1,11 +1,13 @@
 //! What this region tells others of tenants, and what it asks them. Nothing here changes anything.
 
+use meridian_model::feature::{Feature, FeatureLevel};
 use meridian_model::home::{
-    Birth, NamespaceTold, TenantAsk, TenantDigest, TenantOffer, TenantTold, TopicTold,
+    Deletion, NamespaceRevision, NamespaceTold, TenantAsk, TenantDigest, TenantHistory, TenantOffer,
+    TenantTold, TopicTold,
 };
 use meridian_model::link::NamespaceRegions;
 use meridian_model::topology::Topic;
-use meridian_model::{Region, RegionSet, TopicName, limits};
+use meridian_model::{Region, RegionSet, TopicName, UnixMs, limits};
 
 use super::super::ControlMachine;
 use super::{Standing, Subject, TenantHome};
@@ -25,40 +27,61 @@ impl ControlMachine {
         self.upstream(home, to).or_else(back)
     }
 
-    /// Whether this region tells another one what a tenant's home says.
-    fn tells(&self, row: &TenantHome, to: &Region) -> bool {
+    /// Whether this region tells another one what a tenant's home says, over a link at `level`. At level 1 the listing of
+    /// a home that was rolled back would delete what it lacks, so it is withheld until that home is promoted.
+    fn tells(&self, row: &TenantHome, to: &Region, level: FeatureLevel) -> bool {
+        if !level.allows(Feature::TopicIds) && self.restored_from(&row.tenant).is_some() {
+            return false;
+        }
         let here = self.region();
         let whole = row.misfits.is_empty() || planted!(HomeTellsHalf);
         here == self.teller(&row.at.home, to) && whole && row.reach.contains(to)
     }
 
     /// How much is known here of each tenant that another region shares, and hears of from this one.
-    pub fn digests(&self, to: &Region) -> Vec<TenantDigest> {
-        let told = self.homes().filter(|row| self.tells(row, to));
-        told.map(|row| TenantDigest { tenant: row.tenant.clone(), at: row.at.clone() }).collect()
+    pub fn digests(&self, to: &Region, level: FeatureLevel) -> Vec<TenantDigest> {
+        let digest = |row: &TenantHome| TenantDigest {
+            tenant: row.tenant.clone(),
+            at: row.at.clone(),
+            changed_at: if level.allows(Feature::TopicIds) { self.changed_at(row) } else { UnixMs(0) },
+        };
+        self.homes().filter(|row| self.tells(row, to, level)).map(digest).collect()
     }
 
     /// Of which tenants another region knows more than this one. What did not fit is asked for again once anything has
-    /// changed here.
-    pub fn asks(&self, from: &Region, digests: &[TenantDigest]) -> Vec<TenantAsk> {
+    /// changed here. Over a link at level 2, a digest that is behind is answered with the version known here.
+    pub fn asks(&self, from: &Region, digests: &[TenantDigest], level: FeatureLevel) -> Vec<TenantAsk> {
         let Some(here) = self.region() else { return Vec::new() };
-        let news = |digest: &&TenantDigest| {
+        let news = |digest: &TenantDigest| {
             let known = self.home(&digest.tenant);
             self.teller(&digest.at.home, here) == Some(from)
                 && known.is_none_or(|row| {
-                    row.takes(&digest.at) && (row.at != digest.at || row.tried < self.last_applied().index)
+                    let retries = row.at != digest.at || row.tried < self.last_applied().index;
+                    (row.takes(&digest.at) && retries) || self.is_refresh(row, &digest.at, digest.changed_at)
                 })
         };
-        let ask = |digest: &TenantDigest| TenantAsk {
-            tenant: digest.tenant.clone(),
-            shared: self.shared_of(&digest.tenant),
+        let ask = |digest: &TenantDigest| {
+            let behind = level.allows(Feature::TopicIds) && self.is_behind(from, digest);
+            let newer = self.home(&digest.tenant).filter(|_| behind).map(|row| row.at.clone());
+            let ask =
+                || TenantAsk { tenant: digest.tenant.clone(), shared: self.shared_of(&digest.tenant), newer };
+            (behind || news(digest)).then(ask)
         };
-        digests.iter().filter(news).map(ask).collect()
+        digests.iter().filter_map(ask).collect()
     }
 
-    /// What a region may know of a tenant. `None`: nothing, or not from here.
-    pub fn tell(&self, to: &Region, ask: &TenantAsk) -> Option<TenantTold> {
-        let row = self.home(&ask.tenant).filter(|row| self.tells(row, to))?;
+    /// What a region may know of a tenant, with its history if the link's level allows. `None`: nothing, not from here, or
+    /// less than the region knows.
+    pub fn tell(
+        &self,
+        to: &Region,
+        ask: &TenantAsk,
+        level: FeatureLevel,
+    ) -> Option<(TenantTold, Option<TenantHistory>)> {
+        let row = self.home(&ask.tenant).filter(|row| self.tells(row, to, level))?;
+        if ask.newer.as_ref().is_some_and(|newer| *newer > row.at) {
+            return None;
+        }
         let (home, own) = (&row.at.home, self.region() == Some(&row.at.home));
         let of_it = self.all_namespace_regions().filter(|(tenant, _, _)| *tenant == ask.tenant);
         let told = of_it.filter(|(tenant, name, said)| {
@@ -78,7 +101,24 @@ impl ControlMachine {
         let elsewhere = ask.shared.iter().filter(stays).cloned().collect();
         let (at, base, heir) = (row.at.clone(), row.base.clone(), row.heir.clone());
         let (tenant, asked) = (ask.tenant.clone(), ask.shared.clone());
-        Some(TenantTold { tenant, at, base, heir, namespaces, elsewhere, asked })
+        let told = TenantTold { tenant, at, base, heir, namespaces, elsewhere, asked };
+        let history = level.allows(Feature::TopicIds).then(|| self.history(row, &told));
+        Some((told, history))
+    }
+
+    /// With the deletions in the namespaces that the told region shares, or is about to.
+    fn history(&self, row: &TenantHome, told: &TenantTold) -> TenantHistory {
+        let concerns = |deletion: &&Deletion| {
+            told.asked.contains(&deletion.namespace)
+                || told.namespaces.iter().any(|listed| listed.namespace == deletion.namespace)
+        };
+        let deletions = self.ledgers.get(&row.tenant).into_iter().flat_map(|ledger| &ledger.deletions);
+        TenantHistory {
+            changed_at: self.changed_at(row),
+            restored_from: self.restored_from(&row.tenant).cloned(),
+            revisions: self.revisions_of(&row.tenant, &told.namespaces),
+            deletions: deletions.filter(concerns).cloned().collect(),
+        }
     }
 
     pub(super) fn live_topics<'a>(
@@ -97,7 +137,7 @@ impl ControlMachine {
     }
 
     /// A namespace as it is here, with these of its topics.
-    fn namespace_told(
+    pub(super) fn namespace_told(
         &self,
         (tenant, namespace): (&str, &str),
         said: &NamespaceRegions,
@@ -121,42 +161,37 @@ impl ControlMachine {
             return None;
         }
         let partitions = match standing {
-            Some(Standing::Listed { partitions, .. }) if !own => *partitions,
+            // A held topic is passed on as it is, so that the next region keeps it too.
+            Some(Standing::Listed { partitions: partitions @ 1.., .. }) if !own => *partitions,
             _ => topic.partitions.len() as u32,
         };
         Some(TopicTold { partitions, ..self.describe(topic) })
     }
 
     /// A topic as it is here.
-    fn describe(&self, topic: &Topic) -> TopicTold {
+    pub(super) fn describe(&self, topic: &Topic) -> TopicTold {
         TopicTold {
             topic: topic.name.topic().to_owned(),
-            birth: self.birth(topic),
+            birth: self.identity(topic).birth,
             partitions: topic.partitions.len() as u32,
             retention: topic.retention,
             delivery: self.own_delivery(&topic.name),
         }
     }
 
-    /// The birth that the home said, or that it had here.
-    pub(super) fn birth(&self, topic: &Topic) -> Birth {
-        let told = match self.standing(&Subject::topic(&topic.name)) {
-            Some(Standing::Listed { birth, .. }) => birth.clone(),
-            _ => None,
-        };
-        told.unwrap_or_else(|| Birth {
-            region: self.region().cloned().unwrap_or_else(|| unreachable!("only regions share topics")),
-            group: topic.partitions.first().map(|placement| placement.group).unwrap_or_default(),
-        })
-    }
-
-    /// What the home of a tenant does not know, for the region by which it can be told.
-    pub fn offers(&self, to: &Region) -> Vec<TenantOffer> {
+    /// What the home of a tenant does not know, for the region by which it can be told. Revisions go with it if the
+    /// link's level allows.
+    pub fn offers(&self, to: &Region, level: FeatureLevel) -> Vec<(TenantOffer, Vec<NamespaceRevision>)> {
         let Some(here) = self.region() else { return Vec::new() };
         let heard = |row: &&TenantHome| {
             row.misfits.is_empty() && row.heir.is_none() && self.teller(&row.at.home, here) == Some(to)
         };
-        let offer = |row: &TenantHome| self.offer(row, to);
+        let offer = |row: &TenantHome| {
+            let offer = self.offer(row, to)?;
+            let revisions =
+                level.allows(Feature::TopicIds).then(|| self.revisions_of(&row.tenant, &offer.namespaces));
+            Some((offer, revisions.unwrap_or_default()))
+        };
         self.homes().filter(heard).filter_map(offer).collect()
     }
 
@@ -174,7 +209,9 @@ impl ControlMachine {
             let offered = self.live_topics(tenant, name).filter(|topic| self.is_offered(topic)).take(room);
             let topics: Vec<TopicTold> = offered.map(|topic| self.describe(topic)).collect();
             room -= topics.len();
-            if !topics.is_empty() || standing == Some(&Standing::Offered) {
+            let listed = matches!(standing, Some(Standing::Listed { .. }));
+            let ahead = listed && self.revision(&Subject::namespace(tenant, name)).ahead;
+            if !topics.is_empty() || standing == Some(&Standing::Offered) || ahead {
                 namespaces.push(self.namespace_told((tenant, name), said, topics));
             }
         }
@@ -182,17 +219,21 @@ impl ControlMachine {
         (!namespaces.is_empty()).then(|| TenantOffer { tenant: tenant.to_owned(), at, namespaces })
     }
 
-    /// Whether the home should know of a topic, or of partitions that it has here.
+    /// Whether the home should know of a topic, or of partitions or newer settings that it has here.
     fn is_offered(&self, topic: &Topic) -> bool {
-        match self.standing(&Subject::topic(&topic.name)) {
+        let subject = Subject::topic(&topic.name);
+        match self.standing(&subject) {
             Some(Standing::Offered) => true,
-            Some(Standing::Listed { partitions, .. }) => topic.partitions.len() as u32 > *partitions,
-            Some(Standing::Orphaned) | None => false,
+            Some(Standing::Listed { partitions: 0, .. } | Standing::Orphaned) | None => false,
+            Some(Standing::Listed { partitions, .. }) => {
+                topic.partitions.len() as u32 > *partitions
+                    || self.revisions.get(&subject).is_some_and(|it| it.ahead)
+            }
         }
     }
 
     /// Whether an offer is one for this region, and of today. What it holds is decided when it is taken.
-    pub fn wants(&self, from: &Region, offer: &TenantOffer) -> bool {
+    pub fn wants(&self, from: &Region, offer: &TenantOffer, revisions: &[NamespaceRevision]) -> bool {
         let missing = |namespace: &NamespaceTold, topic: &TopicTold| {
             let name = TopicName::new(&offer.tenant, &namespace.namespace, &topic.topic);
             let known = name.ok().and_then(|name| self.topic(&name));
@@ -209,7 +250,13 @@ impl ControlMachine {
                 self.region().is_some_and(|here| self.ways(here).carry(&regions).is_ok())
             }
         };
-        self.is_current(from, offer) && offer.namespaces.iter().any(news)
+        let newer = |(namespace, revision): (&NamespaceTold, &NamespaceRevision)| {
+            let shared = self.namespace_regions(&offer.tenant, &namespace.namespace);
+            shared.is_some_and(|said| said.regions.contains(from))
+                && self.has_newer_settings(&offer.tenant, namespace, revision)
+        };
+        self.is_current(from, offer)
+            && (offer.namespaces.iter().any(news) || offer.namespaces.iter().zip(revisions).any(newer))
     }
 
     /// Whether whoever offers knows all that is known here, and hears of the home from here.

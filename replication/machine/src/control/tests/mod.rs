@@ -37,22 +37,32 @@ const SMALL: Bounds = Bounds {
     subscriptions_topic_max: 2,
     subscriptions_max: 3,
     ended_max: 2,
+    deletions_max: 2,
     links_max: 2,
     epoch_max: 3,
 };
 
 /// A machine with its disk: every command goes over the wire, and the machine is restored after each.
+#[derive(Clone)]
 pub(super) struct Cluster {
     pub(super) machine: ControlMachine,
     pub(super) disk: BTreeMap<(Table, Vec<u8>), Vec<u8>>,
     /// The tables that the last command touched.
     pub(super) touched: Vec<Table>,
     index: u64,
+    /// Added to every stamp: time that passed without commands, in milliseconds.
+    pub(super) idle_ms: u64,
 }
 
 impl Cluster {
     pub(super) fn new() -> Self {
-        Self { machine: ControlMachine::new(), disk: BTreeMap::new(), touched: Vec::new(), index: 0 }
+        Self {
+            machine: ControlMachine::new(),
+            disk: BTreeMap::new(),
+            touched: Vec::new(),
+            index: 0,
+            idle_ms: 0,
+        }
     }
 
     /// A cluster of three founders in three zones, with control replicas 1 to 3.
@@ -65,7 +75,7 @@ impl Cluster {
     pub(super) fn apply(&mut self, change: ControlChange) -> ControlReply {
         self.index += 1;
         let at = At { term: 1, index: self.index };
-        let stamp = UnixMs(1_000 + self.index);
+        let stamp = UnixMs(1_000 + self.idle_ms + self.index);
         let entry = Command::Control(ControlCommand { stamp, change }).encode();
         let Ok(Command::Control(command)) = Command::decode(entry) else { panic!("does not decode") };
         let mut effects = Vec::new();

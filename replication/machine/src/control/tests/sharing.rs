@@ -1,6 +1,7 @@
 //! Stories of subscriptions that regions share. All belong to GEO-4 and CTL-1.
 
 use meridian_model::UnixMs;
+use meridian_model::feature::FeatureLevel;
 use meridian_model::subscription::Birth;
 
 use super::linking::{link, name_region, put, region, set};
@@ -105,4 +106,19 @@ fn what_regions_share_is_durable_and_in_a_region() {
     let mut nowhere = Cluster::formed();
     nowhere.ok(create("t", 1, 1, ""));
     assert_eq!(nowhere.reason(share("s", None)), "CONFLICT");
+}
+
+/// A restored region gives the same control index to another subscription.
+#[test]
+fn ended_births_with_one_control_index_share_one_row() {
+    let mut cluster = eu();
+    let checked = cluster.machine.nodes().map(|record| (record.node, record.incarnation)).collect();
+    cluster.ok(ControlChange::RaiseFeatureLevel { level: FeatureLevel::LATEST, checked });
+    let (lost, later) = (born_in("us", 5), Birth { at: UnixMs(8), ..born_in("us", 5) });
+    for birth in [&lost, &later] {
+        cluster.ok(share("s", Some(birth.clone())));
+        cluster.ok(unsubscribe("t", "s"));
+    }
+    assert!(cluster.machine.has_ended(&later));
+    assert_eq!(cluster.restored(), cluster.machine);
 }

@@ -1,9 +1,10 @@
 //! Which region decides what tenants share.
 
 use meridian_machine::control::{ControlChange, ControlMachine, HomeAct, TenantHome};
+use meridian_model::feature::Feature;
 use meridian_proto::admin as pb;
 use meridian_proto::requests::topic_name;
-use meridian_proto::v1::Failure;
+use meridian_proto::v1::{ErrorReason, Failure};
 
 use super::super::or_default;
 use super::{GeoAdmin, region};
@@ -55,6 +56,14 @@ impl GeoAdmin {
         request: pb::SettleOrphanedTopicRequest,
     ) -> Result<pb::SettleOrphanedTopicResponse, Failure> {
         let (topic, adopt, request_id) = (topic_name(&request.topic)?, request.adopt, request.request_id);
+        let finalized = self.admin.control.feature_level().allows(Feature::TopicIds);
+        if !finalized && self.admin.look(|machine| machine.is_held(&topic))? {
+            let why = format!(
+                "the orphan {topic} can be adopted or dropped only at feature level {}: run `meridian upgrade finalize`",
+                Feature::TopicIds.level()
+            );
+            return Err(Failure::new(ErrorReason::Conflict, why));
+        }
         let changed = self.admin.change(ControlChange::SettleOrphan { topic, adopt, request_id }).await?;
         Ok(pb::SettleOrphanedTopicResponse { control_index: changed.index })
     }

@@ -1,5 +1,6 @@
 //! Stories of two to four regions. Those named after Apache Pulsar's issues are what its users met there.
 
+use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{HomeVersion, NamespaceTold, TenantAsk, TenantTold};
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, Retention};
 use meridian_model::{Region, RegionSet};
@@ -68,13 +69,13 @@ fn sharing(names: &[&str], shape: Shape) -> World {
     world
 }
 
-fn settled(world: &mut World) {
+pub(super) fn settled(world: &mut World) {
     assert!(world.settle(), "it comes to an end");
     assert_eq!(world.broken, None);
     world.agree().expect("every two regions share the same");
 }
 
-fn partitions(world: &mut World, at: &str, name: &str) -> Option<usize> {
+pub(super) fn partitions(world: &mut World, at: &str, name: &str) -> Option<usize> {
     let known = world.at(at).machine.topic(&topic(name)).filter(|topic| !topic.deleting);
     known.map(|topic| topic.partitions.len())
 }
@@ -189,13 +190,13 @@ fn what_was_deleted_does_not_come_back_by_an_offer_that_was_late() {
     world.ok("us", create("shop/old", 1, 1, ""));
     world.ok("eu", namespace("shop"));
     world.ok("eu", share("shop", &["eu", "us"]));
-    while world.at("us").machine.offers(&region("eu")).is_empty() {
+    while world.at("us").machine.offers(&region("eu"), FeatureLevel::BASE).is_empty() {
         world.speak();
         while let Some(letter) = world.wire.pop() {
             world.deliver(letter);
         }
     }
-    let offer = world.at("us").machine.offers(&region("eu")).remove(0);
+    let (offer, _) = world.at("us").machine.offers(&region("eu"), FeatureLevel::BASE).remove(0);
     settled(&mut world);
     assert_eq!(partitions(&mut world, "eu", "shop/old"), Some(1));
     world.ok("eu", delete("shop/old"));
@@ -350,8 +351,9 @@ fn the_answer_to_an_old_question_deletes_nothing() {
     world.ok("eu", create("shop/t", 1, 1, ""));
     settled(&mut world);
     world.ok("eu", share("shop", &["eu", "ap"]));
-    let old = TenantAsk { tenant: "default".into(), shared: Vec::new() };
-    let told = Box::new(world.at("eu").machine.tell(&region("us"), &old).expect("told"));
+    let old = TenantAsk { tenant: "default".into(), shared: Vec::new(), newer: None };
+    let told =
+        Box::new(world.at("eu").machine.tell(&region("us"), &old, FeatureLevel::BASE).expect("told").0);
     let late = ControlChange::Follow { from: region("eu"), told, copies: 1, seed: 1 };
     world.asks("us", late).expect_err("to be asked for again");
     assert_eq!(partitions(&mut world, "us", "shop/t"), Some(1));

@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_geo_protocol::Routes;
-use meridian_model::home::{TenantAsk, TenantDigest, TenantOffer, TenantTold};
+use meridian_model::feature::FeatureLevel;
+use meridian_model::home::{
+    NamespaceRevision, TenantAsk, TenantDigest, TenantHistory, TenantOffer, TenantTold,
+};
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, Retention, Topic};
 use meridian_model::{Region, TopicName};
 
 use super::super::linking::{link, name_region, put, region, route};
 use super::super::{Cluster, finish};
-use crate::control::{ControlChange, ControlDone, ControlRefusal};
+use crate::control::{ControlChange, ControlDone, ControlRefusal, Received};
 
 /// By which ways regions are linked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,8 +26,8 @@ pub(super) enum Shape {
 pub(super) enum Said {
     Digests(Vec<TenantDigest>),
     Asks(Vec<TenantAsk>),
-    Told(TenantTold),
-    Offer(TenantOffer),
+    Told(Box<TenantTold>, Option<TenantHistory>),
+    Offer(TenantOffer, Vec<NamespaceRevision>),
 }
 
 /// Something on its way.
@@ -45,6 +48,12 @@ pub(super) struct World {
     pub(super) deleted: BTreeSet<TopicName>,
     /// What no schedule may bring about.
     pub(super) broken: Option<String>,
+    /// Off where letters are reordered: a real stream keeps their order, so there a late digest means a rollback.
+    pub(super) watches_digests: bool,
+    /// Regions that heard a digest older than what they know, since they last followed.
+    seen_behind: BTreeSet<Region>,
+    /// The seed of the log ids that were drawn last.
+    seed: u128,
 }
 
 impl World {
@@ -74,15 +83,53 @@ impl World {
             }
             regions.insert(here.clone(), cluster);
         }
-        Self { regions, wire: Vec::new(), deleted: BTreeSet::new(), broken: None }
+        Self {
+            regions,
+            wire: Vec::new(),
+            deleted: BTreeSet::new(),
+            broken: None,
+            watches_digests: true,
+            seen_behind: BTreeSet::new(),
+            seed: 0,
+        }
     }
 
     pub(super) fn at(&mut self, name: &str) -> &mut Cluster {
         self.regions.get_mut(&region(name)).expect("a region")
     }
 
+    /// Raises a region to the latest feature level.
+    pub(super) fn finalize(&mut self, name: &str) {
+        let checked = self.at(name).machine.nodes().map(|record| (record.node, record.incarnation)).collect();
+        self.ok(name, ControlChange::RaiseFeatureLevel { level: FeatureLevel::LATEST, checked });
+    }
+
+    /// Puts an image of a region in its place. Every clock is a minute later then.
+    pub(super) fn restore(&mut self, name: &str, image: Cluster) {
+        let idle_ms = self.at(name).idle_ms + 60_000;
+        *self.at(name) = image;
+        self.regions.values_mut().for_each(|cluster| cluster.idle_ms = idle_ms);
+        self.wire.clear();
+    }
+
+    fn level(&self, one: &Region, other: &Region) -> FeatureLevel {
+        self.regions[one].machine.feature_level().min(self.regions[other].machine.feature_level())
+    }
+
+    fn draw(&mut self) -> u128 {
+        self.seed += 1;
+        self.seed
+    }
+
     /// An operator asks for something.
-    pub(super) fn asks(&mut self, name: &str, change: ControlChange) -> Result<ControlDone, ControlRefusal> {
+    pub(super) fn asks(
+        &mut self,
+        name: &str,
+        mut change: ControlChange,
+    ) -> Result<ControlDone, ControlRefusal> {
+        if let ControlChange::CreateTopic { seed, .. } = &mut change {
+            *seed = self.draw();
+        }
         let deletes = match &change {
             ControlChange::DeleteTopic { name, .. } => Some(name.clone()),
             ControlChange::SettleOrphan { topic, adopt: false, .. } => Some(topic.clone()),
@@ -101,53 +148,79 @@ impl World {
     pub(super) fn speak(&mut self) {
         for (from, cluster) in &self.regions {
             for to in cluster.machine.links().map(|link| link.region.clone()) {
+                let level = self.level(from, &to);
                 let mut say = |said| self.wire.push(Letter { from: from.clone(), to: to.clone(), said });
-                say(Said::Digests(cluster.machine.digests(&to)));
-                cluster.machine.offers(&to).into_iter().for_each(|offer| say(Said::Offer(offer)));
+                say(Said::Digests(cluster.machine.digests(&to, level)));
+                for (offer, revisions) in cluster.machine.offers(&to, level) {
+                    say(Said::Offer(offer, revisions));
+                }
             }
         }
     }
 
     /// A letter arrives.
     pub(super) fn deliver(&mut self, Letter { from, to, said }: Letter) {
-        let Some(cluster) = self.regions.get_mut(&to) else { return };
+        let (level, seed) = (self.level(&from, &to), self.draw());
+        let machine = &self.regions[&to].machine;
         let answer = |said| Letter { from: to.clone(), to: from.clone(), said };
         match said {
             Said::Digests(digests) => {
-                let asks = cluster.machine.asks(&from, &digests);
+                if digests.iter().any(|digest| machine.is_behind(&from, digest)) && self.watches_digests {
+                    self.seen_behind.insert(to.clone());
+                }
+                let asks = machine.asks(&from, &digests, level);
                 self.wire.extend((!asks.is_empty()).then(|| answer(Said::Asks(asks))));
             }
             Said::Asks(asks) => {
-                let told = asks.iter().filter_map(|ask| cluster.machine.tell(&from, ask));
-                let told: Vec<_> = told.map(|told| answer(Said::Told(told))).collect();
-                self.wire.extend(told);
+                let told = asks.iter().filter_map(|ask| machine.tell(&from, ask, level));
+                self.wire.extend(told.map(|(told, history)| answer(Said::Told(Box::new(told), history))));
+                let lost = |ask: TenantAsk| {
+                    let past = ask.newer.filter(|newer| machine.has_lost(&ask.tenant, newer))?;
+                    Some(ControlChange::AdvanceHomeVersion { tenant: ask.tenant, past })
+                };
+                if let Some(change) = asks.into_iter().find_map(lost) {
+                    self.take(&to, change);
+                }
             }
-            Said::Told(told) => {
-                let change = ControlChange::Follow { from, told: Box::new(told), copies: 2, seed: 7 };
+            Said::Told(told, history) => {
+                let seen_behind = self.seen_behind.contains(&to);
+                let change =
+                    machine.follow_command(Received { from, told: *told, history, seen_behind }, 2, seed);
+                if self.take(&to, change) {
+                    self.seen_behind.remove(&to);
+                }
+            }
+            Said::Offer(offer, revisions) if machine.wants(&from, &offer, &revisions) => {
+                let (offer, copies) = (Box::new(offer), 2);
+                let change = match revisions.is_empty() {
+                    true => ControlChange::TakeOffer { from, offer, copies, seed },
+                    false => ControlChange::TakeOfferWithRevisions { from, offer, revisions, copies, seed },
+                };
                 self.take(&to, change);
             }
-            Said::Offer(offer) if cluster.machine.wants(&from, &offer) => {
-                let change = ControlChange::TakeOffer { from, offer: Box::new(offer), copies: 2, seed: 7 };
-                self.take(&to, change);
-            }
-            Said::Offer(_) => {}
+            Said::Offer(..) => {}
         }
     }
 
-    /// What other regions say deletes nothing that no operator deleted.
-    fn take(&mut self, to: &Region, change: ControlChange) {
-        let Some(cluster) = self.regions.get_mut(to) else { return };
+    /// What other regions say deletes nothing that no operator deleted. Whether the change was accepted.
+    fn take(&mut self, to: &Region, change: ControlChange) -> bool {
+        let Some(cluster) = self.regions.get_mut(to) else { return false };
+        assert!(
+            change.feature_level() <= cluster.machine.feature_level(),
+            "{change:?} above the level of {to}"
+        );
         let live = |cluster: &Cluster| -> BTreeSet<TopicName> {
             cluster.machine.topics().filter(|topic| !topic.deleting).map(|topic| topic.name.clone()).collect()
         };
         let before = live(cluster);
         // Most is refused, because as much is known.
-        let _ = cluster.apply(change);
+        let accepted = cluster.apply(change).result.is_ok();
         let after = live(cluster);
         let destroyed = before.difference(&after).find(|name| !self.deleted.contains(*name));
         if let Some(name) = destroyed {
             self.broken = Some(format!("{to} lost {name}, which nobody deleted"));
         }
+        accepted
     }
 
     /// The partitions of topics that are being deleted are sealed, so they go.

@@ -264,6 +264,9 @@ impl Model {
             }
             ControlChange::ActOnHome { .. }
             | ControlChange::Follow { .. }
+            | ControlChange::FollowWithHistory { .. }
+            | ControlChange::TakeOfferWithRevisions { .. }
+            | ControlChange::AdvanceHomeVersion { .. }
             | ControlChange::TakeOffer { .. }
             | ControlChange::SettleOrphan { .. } => {
                 panic!("regions among themselves have tests of their own")

@@ -59,6 +59,9 @@ pub(in crate::control::tests) fn request_id(change: &mut ControlChange) -> Optio
         | ControlChange::RaiseFeatureLevel { .. }
         | ControlChange::SetNamespaceIdling { .. }
         | ControlChange::Follow { .. }
+        | ControlChange::FollowWithHistory { .. }
+        | ControlChange::TakeOfferWithRevisions { .. }
+        | ControlChange::AdvanceHomeVersion { .. }
         | ControlChange::TakeOffer { .. } => None,
     }
 }

@@ -96,6 +96,9 @@ pub(super) fn command(dice: &mut Dice<'_>, model: &Model, met: &mut Coverage) ->
         ControlChange::SetNamespacePolicy { .. } => Met::OpSetNamespacePolicy,
         ControlChange::ActOnHome { .. }
         | ControlChange::Follow { .. }
+        | ControlChange::FollowWithHistory { .. }
+        | ControlChange::TakeOfferWithRevisions { .. }
+        | ControlChange::AdvanceHomeVersion { .. }
         | ControlChange::TakeOffer { .. }
         | ControlChange::SettleOrphan { .. } => panic!("regions among themselves have tests of their own"),
     });
