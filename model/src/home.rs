@@ -69,6 +69,26 @@ impl TopicIdentity {
     }
 }
 
+/// Which incarnation of a topic a region means when it names the topic to another one, and by whose word.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicClaim {
+    /// The incarnation.
+    pub identity: TopicIdentity,
+    /// The home of the topic's tenant, as the region knows it.
+    pub home: Region,
+    /// The epoch of that home.
+    pub epoch: u64,
+}
+
+impl TopicClaim {
+    /// Whether the two regions mean different topics. Two homes of one epoch never heard of each other, so they could
+    /// not agree on an identity, and their topics of one name count as one.
+    pub fn contradicts(&self, other: &Self) -> bool {
+        let rivals = self.epoch == other.epoch && self.home != other.home;
+        !rivals && !self.identity.matches(&other.identity)
+    }
+}
+
 /// The id of a listed topic, and the age of its settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicRevision {

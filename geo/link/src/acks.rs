@@ -4,6 +4,7 @@ use bytes::Bytes;
 use meridian_geo_protocol::audit::HeadAt;
 use meridian_geo_protocol::{AckState, Told};
 use meridian_model::LogId;
+use meridian_model::home::TopicClaim;
 use meridian_model::subscription::Birth;
 
 use crate::{LedPartition, Place};
@@ -43,6 +44,8 @@ pub enum About {
 pub struct Acks {
     /// Of which subscription.
     pub of: SharedIn,
+    /// Which incarnation of the topic it belongs to.
+    pub claim: Option<TopicClaim>,
     /// What.
     pub about: About,
     /// What the teller has of the logs in it that are not its own. Empty beside a digest.

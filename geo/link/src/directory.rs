@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meridian_geo_protocol::{RouteEpoch, Routes};
 use meridian_model::feature::FeatureLevel;
 use meridian_model::link::{Link, NamespaceRegions};
-use meridian_model::{ClusterId, Region, TopicName};
+use meridian_model::{ClusterId, GroupId, Region, TopicName};
 
 /// The epoch of the full mesh, which holds where no table of routes was given.
 pub const MESH_EPOCH: RouteEpoch = RouteEpoch(1);
@@ -25,6 +25,8 @@ pub struct Regions {
     pub links: BTreeMap<Region, Link>,
     /// Where messages go, by tenant and namespace. A namespace that is not there goes nowhere.
     pub namespaces: BTreeMap<(String, String), NamespaceRegions>,
+    /// The group of the first partition of each topic in these namespaces. It changes when the topic is created again.
+    pub topics: BTreeMap<TopicName, GroupId>,
     /// `None`: each region ships to each other one, under [`MESH_EPOCH`].
     pub routes: Option<(RouteEpoch, Routes)>,
 }

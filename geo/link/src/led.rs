@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use meridian_commitlog::OriginsError;
+use meridian_model::home::TopicClaim;
 use meridian_model::{GroupId, LogId, Offset, TopicName, UnixMs};
 use tokio::sync::watch;
 
@@ -28,6 +29,8 @@ impl fmt::Display for Place {
 pub struct LedPartition {
     /// Which.
     pub place: Place,
+    /// Which incarnation of the topic it belongs to. `None`: regions share only the name.
+    pub claim: Option<TopicClaim>,
     /// Its group.
     pub group: GroupId,
     /// Its own log.

@@ -22,6 +22,11 @@ pub enum Refusal {
     /// There is no such topic, or it is being deleted.
     #[error("there is no such topic there; create it")]
     TopicMissing,
+    /// The topic of that name is another incarnation there. Sent only on a link at feature level 2.
+    #[error(
+        "the topic of this name there is another one: wait until a deletion arrives, or adopt or drop the orphan"
+    )]
+    OtherTopic,
     /// The bytes are no frame, or its batches are not what its chain says.
     #[error("the frame is not what it says: {0}")]
     Damaged(String),
@@ -39,7 +44,7 @@ impl Refusal {
             Refusal::NoLeader => StallReason::DestinationNoLeader,
             Refusal::Full => StallReason::DestinationFull,
             Refusal::PartitionMissing => StallReason::DestinationPartitionMissing,
-            Refusal::TopicMissing => StallReason::DestinationTopicMissing,
+            Refusal::TopicMissing | Refusal::OtherTopic => StallReason::DestinationTopicMissing,
             Refusal::Damaged(_) => StallReason::SourceUnreadable,
         })
     }

@@ -4,7 +4,7 @@ use meridian_geo_protocol::RouteEpoch;
 use meridian_geo_protocol::link::Heartbeat;
 use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{
-    NamespaceRevision, TenantAsk, TenantDigest, TenantHistory, TenantOffer, TenantTold,
+    NamespaceRevision, TenantAsk, TenantDigest, TenantHistory, TenantOffer, TenantTold, TopicClaim,
 };
 use meridian_model::{ClusterId, Head, LogId, Offset, Region};
 
@@ -47,6 +47,8 @@ pub struct Ask {
     pub session: u64,
     /// The partition, here and there.
     pub place: Place,
+    /// Which incarnation of the topic the log belongs to. It holds for every frame of the lane.
+    pub claim: Option<TopicClaim>,
     /// Whose offsets.
     pub log: LogId,
     /// The region whose log it is.

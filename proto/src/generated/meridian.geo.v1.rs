@@ -90,6 +90,9 @@ pub struct Acks {
     /// With `told`: of the logs in it, those that are not the sender's own.
     #[prost(message, repeated, tag = "5")]
     pub covered: ::prost::alloc::vec::Vec<Covered>,
+    /// As in `Ask`.
+    #[prost(message, optional, tag = "6")]
+    pub claim: ::core::option::Option<TopicClaim>,
     #[prost(oneof = "acks::About", tags = "2, 3")]
     pub about: ::core::option::Option<acks::About>,
 }
@@ -186,6 +189,9 @@ pub struct Ask {
     /// something. The highest number: it is not known yet.
     #[prost(uint64, optional, tag = "10")]
     pub leaving_below: ::core::option::Option<u64>,
+    /// Which incarnation of the topic the log belongs to. It holds for every frame of the lane. Absent: any of that name.
+    #[prost(message, optional, tag = "11")]
+    pub claim: ::core::option::Option<TopicClaim>,
 }
 /// The bytes of a frame: see geo/protocol.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -339,9 +345,19 @@ pub struct Birth {
 pub struct TopicIdentity {
     #[prost(message, optional, tag = "1")]
     pub birth: ::core::option::Option<Birth>,
-    /// Level 2. 16 bytes; empty where it is not known.
+    /// 16 bytes; empty where it is not known.
     #[prost(bytes = "bytes", tag = "2")]
     pub id: ::prost::bytes::Bytes,
+}
+/// Which incarnation of a topic the sender means, and the home of its tenant as the sender knows it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopicClaim {
+    #[prost(message, optional, tag = "1")]
+    pub identity: ::core::option::Option<TopicIdentity>,
+    #[prost(string, tag = "2")]
+    pub home: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub epoch: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopicRevision {
@@ -526,6 +542,8 @@ pub enum RefusalReason {
     TopicMissing = 10,
     /// `detail` says what.
     Damaged = 11,
+    /// Level 2; at level 1 it is `TOPIC_MISSING`. The topic of that name is another incarnation.
+    OtherTopic = 12,
 }
 impl RefusalReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -546,6 +564,7 @@ impl RefusalReason {
             Self::PartitionMissing => "REFUSAL_REASON_PARTITION_MISSING",
             Self::TopicMissing => "REFUSAL_REASON_TOPIC_MISSING",
             Self::Damaged => "REFUSAL_REASON_DAMAGED",
+            Self::OtherTopic => "REFUSAL_REASON_OTHER_TOPIC",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -563,6 +582,7 @@ impl RefusalReason {
             "REFUSAL_REASON_PARTITION_MISSING" => Some(Self::PartitionMissing),
             "REFUSAL_REASON_TOPIC_MISSING" => Some(Self::TopicMissing),
             "REFUSAL_REASON_DAMAGED" => Some(Self::Damaged),
+            "REFUSAL_REASON_OTHER_TOPIC" => Some(Self::OtherTopic),
             _ => None,
         }
     }
@@ -974,6 +994,9 @@ pub struct GetHeadsRequest {
     pub log: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "7")]
     pub asked: ::core::option::Option<HeadsAsked>,
+    /// Which incarnation of the topic is meant. Absent: any of that name.
+    #[prost(message, optional, tag = "8")]
+    pub claim: ::core::option::Option<TopicClaim>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetHeadsResponse {

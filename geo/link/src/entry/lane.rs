@@ -57,6 +57,11 @@ impl Lane {
         self.unanswered.len() >= KNOCKS_MAX
     }
 
+    /// The partition that had the log is gone.
+    pub(super) fn forget_watermark(&mut self) {
+        (self.watermark, self.meter) = (Offset(0), LagMeter::new());
+    }
+
     /// Takes the way down; gives the sessions that get no answer, and the bytes that they occupied.
     pub(super) fn shut(&mut self) -> (Vec<u64>, usize) {
         self.way = Way::Shut;

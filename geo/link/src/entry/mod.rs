@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use meridian_model::feature::FeatureLevel;
-use meridian_model::home::TenantAsk;
+use meridian_model::home::{TenantAsk, TopicClaim};
 use meridian_model::{LogId, Region};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -38,8 +38,14 @@ const LAST_HEARD_MAX: usize = 65_536;
 /// Where asks, frames and probes go inside this region.
 #[async_trait]
 pub trait Ingress: Send + Sync + 'static {
-    /// A door to the leader of a partition, for what a region ships. Cancel safe.
-    async fn door(&self, place: &Place, upstream: &Region) -> Result<Door, Refusal>;
+    /// A door to the leader of a partition, for what a region ships. It leads to the incarnation of the topic that
+    /// `claim` names, and never to a later one. Cancel safe.
+    async fn door(
+        &self,
+        place: &Place,
+        claim: Option<&TopicClaim>,
+        upstream: &Region,
+    ) -> Result<Door, Refusal>;
 
     /// Takes in what another region tells of a subscription that both have. `None`: nothing more is wanted. By default
     /// nothing is shared. Cancel safe: what is told is told again.

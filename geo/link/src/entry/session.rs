@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, FuturesUnordered, SelectAll, StreamExt};
-use meridian_model::feature::FeatureLevel;
+use meridian_model::feature::{Feature, FeatureLevel};
 use meridian_model::home::TenantAsk;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, interval};
@@ -218,8 +218,8 @@ impl<'a> Session<'a> {
         let Some(lane) = self.lanes.get_mut(&number) else { return };
         lane.way = Way::Opening;
         let (ingress, place, generation) = (&self.entry.ingress, lane.ask.place.clone(), lane.generation);
-        let peer = self.hello.from.clone();
-        let look = async move { (number, generation, ingress.door(&place, &peer).await) };
+        let (peer, claim) = (self.hello.from.clone(), lane.ask.claim.clone());
+        let look = async move { (number, generation, ingress.door(&place, claim.as_ref(), &peer).await) };
         self.opening.push(look.boxed());
     }
 
@@ -312,6 +312,10 @@ impl<'a> Session<'a> {
         if let Some(lane) = self.lanes.get(&lane) {
             self.entry.refused(&self.hello.from, &lane.ask.place, reason, &why);
         }
+        let why = match why {
+            Refusal::OtherTopic if !self.level.allows(Feature::TopicIds) => Refusal::TopicMissing,
+            why => why,
+        };
         self.out.push_back(Heard::Refused { lane, session, why });
     }
 
@@ -329,19 +333,29 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// The region says something else now: what may not come any more is shut at once.
+    /// The region says something else now: what may not come any more is shut at once. So is a lane whose topic was
+    /// deleted: an idle sender would go on believing that its messages are here.
     fn directed(&mut self) -> Result<(), Dismissal> {
-        self.regions = self.directory.borrow_and_update().clone();
+        let before = std::mem::replace(&mut self.regions, self.directory.borrow_and_update().clone());
         believe(&self.regions, &self.shown, &self.hello)?;
         let regions = self.regions.clone();
-        let judged = |lane: &Lane| judge(&regions, &self.hello.from, &lane.ask).err();
+        let judged = |lane: &Lane| {
+            let topic = &lane.ask.place.topic;
+            let deleted =
+                before.topics.get(topic).is_some_and(|group| regions.topics.get(topic) != Some(group));
+            let refused = judge(&regions, &self.hello.from, &lane.ask).err().map(Refusal::from);
+            refused.or(deleted.then_some(Refusal::TopicMissing))
+        };
         let barred: Vec<(u32, u64, Refusal)> = self
             .lanes
             .iter()
             .filter(|(_, lane)| matches!(lane.way, Way::Open(_)))
-            .filter_map(|(number, lane)| Some((*number, lane.ask.session, judged(lane)?.into())))
+            .filter_map(|(number, lane)| Some((*number, lane.ask.session, judged(lane)?)))
             .collect();
         for (number, session, why) in barred {
+            if let Some(lane) = self.lanes.get_mut(&number).filter(|_| why == Refusal::TopicMissing) {
+                lane.forget_watermark();
+            }
             self.shut(number, &why);
             self.refuse(number, session, why);
         }

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_geo_protocol::{AckEpoch, AckSet, Told};
 
-use crate::{About, Acks, AcksAnswer, Covered, Place, SharedHere, SharedIn, SharedState, Wanted};
+use crate::{
+    About, Acks, AcksAnswer, Covered, LedPartition, Place, SharedHere, SharedIn, SharedState, Wanted,
+};
 
 /// How often a digest is told, in milliseconds.
 const DIGEST_MS: u64 = 2_000;
@@ -25,7 +27,7 @@ struct Last {
 
 fn tell(of: SharedIn, told: Told, covered: &[Covered], settings: Bytes) -> Acks {
     let covered = covered.iter().filter(|covered| told.acked.of(covered.log).is_some()).cloned().collect();
-    Acks { of, about: About::Told(told), covered, settings }
+    Acks { of, claim: None, about: About::Told(told), covered, settings }
 }
 
 /// What was told to one region on one stream.
@@ -36,13 +38,20 @@ pub(super) struct ToldAcks {
 
 impl ToldAcks {
     /// What is to be told now of a partition. Nothing is told again of subscriptions that are gone.
-    pub(super) fn round(&mut self, now_ms: u64, place: &Place, states: Vec<SharedState>) -> Vec<Acks> {
+    pub(super) fn round(
+        &mut self,
+        now_ms: u64,
+        partition: &LedPartition,
+        states: Vec<SharedState>,
+    ) -> Vec<Acks> {
+        let place = &partition.place;
         let there = |of: &SharedIn| {
             of.place != *place
                 || states.iter().any(|s| (&s.subscription, &s.birth) == (&of.subscription, &of.birth))
         };
         self.told.retain(|of, _| there(of));
-        states.into_iter().filter_map(|state| self.next(now_ms, place, state)).collect()
+        let due = states.into_iter().filter_map(|state| self.next(now_ms, place, state));
+        due.map(|acks| Acks { claim: partition.claim.clone(), ..acks }).collect()
     }
 
     fn next(&mut self, now_ms: u64, place: &Place, shared: SharedState) -> Option<Acks> {
@@ -62,7 +71,7 @@ impl ToldAcks {
             last.digest_at = now_ms + DIGEST_MS;
             state.epoch()?;
             let about = About::Digest(state.digest());
-            return Some(Acks { of, about, covered: Vec::new(), settings: Bytes::new() });
+            return Some(Acks { of, claim: None, about, covered: Vec::new(), settings: Bytes::new() });
         }
         if !state.is_active() || last.acked == *state.acked() {
             return None;

@@ -15,6 +15,9 @@ use crate::envelope::Trials;
 /// The first wait after a refusal, and the longest, in milliseconds.
 const RETRY_MS: (u64, u64) = (200, 10_000);
 
+/// The first wait before an idle lane on a link at feature level 1 asks for the watermark again, in milliseconds.
+const RECHECK_MS: u64 = 2_000;
+
 /// A frame that waits for its turn.
 pub(super) struct Queued {
     pub(super) number: u64,
@@ -68,6 +71,10 @@ pub(super) struct Lane {
     pub(super) stall: Option<(StallReason, String)>,
     pub(super) retry_at: Option<u64>,
     pub(super) backoff: Backoff,
+    /// When the lane was first asked for on the present stream.
+    pub(super) opened_at: u64,
+    /// When it was last asked for.
+    pub(super) asked_at: u64,
     pub(super) end: Offset,
     pub(super) watermark: Offset,
     pub(super) meter: LagMeter,
@@ -113,6 +120,8 @@ impl Lane {
             stall: None,
             retry_at: None,
             backoff: Backoff::new(RETRY_MS.0, RETRY_MS.1),
+            opened_at: now_ms,
+            asked_at: now_ms,
             end: Offset(0),
             watermark: Offset(0),
             meter: LagMeter::new(),
@@ -140,6 +149,22 @@ impl Lane {
         self.sent_to = Offset(0);
     }
 
+    /// Takes the destination's watermark although it is lower than an earlier one: the topic there was deleted, or the
+    /// region was restored.
+    pub(super) fn rewind(&mut self, watermark: Offset) {
+        if watermark < self.watermark {
+            (self.watermark, self.meter) = (watermark, LagMeter::new());
+        }
+    }
+
+    /// Whether an idle lane is to ask for the watermark again: at intervals that double, from [`RECHECK_MS`] on.
+    pub(super) fn is_due_for_recheck(&self, now_ms: u64) -> bool {
+        let idle = self.watermark > Offset(0) && self.watermark >= self.end && !self.is_waiting();
+        let interval = self.asked_at.saturating_sub(self.opened_at).max(RECHECK_MS);
+        let running = self.shipper.as_ref().is_some_and(Shipper::is_running);
+        idle && running && now_ms.saturating_sub(self.asked_at) >= interval
+    }
+
     /// Whether something that was sent is not answered.
     pub(super) fn is_waiting(&self) -> bool {
         self.asked || self.sent_to > self.watermark
@@ -163,8 +188,17 @@ mod tests {
         let place = Place { topic: TopicName::new("t", "n", "t").expect("a name"), partition: 0 };
         let (group, log, origin) = (GroupId(1), LogId([1; 16]), Region::parse("a").expect("a region"));
         let epoch = RouteEpoch(1);
-        let wanted =
-            Wanted { place, group, log, origin, relays: false, sealed_at: None, epoch, leaves: false };
+        let wanted = Wanted {
+            place,
+            claim: None,
+            group,
+            log,
+            origin,
+            relays: false,
+            sealed_at: None,
+            epoch,
+            leaves: false,
+        };
         let mut lane = Lane::new(0, wanted);
         // Ten bytes for each message, of which those below `start` are gone.
         let log = |start: u64, end: u64| move |from: Offset| (end - from.0.clamp(start, end)) * 10;

@@ -6,7 +6,7 @@ use meridian_commitlog::{OriginsError, ReadOrigin};
 use meridian_geo_protocol::link::{Action as LinkAction, Backoff, Event as LinkEvent, Heartbeat, STALL_MS};
 use meridian_geo_protocol::shipper::{Event, Reading};
 use meridian_geo_protocol::{Frame, Link as Watchdog, Refused, RouteEpoch, StallReason};
-use meridian_model::feature::FeatureLevel;
+use meridian_model::feature::{Feature, FeatureLevel};
 use meridian_model::link::{Link, ShipFrom};
 use meridian_model::{ClusterId, GroupId, LogId, Offset, Region, UnixMs};
 
@@ -278,6 +278,7 @@ impl Outbound {
         (self.welcomed, self.welcome_by, self.trouble) = (true, None, None);
         self.level = self.cluster_level.min(welcome.level);
         self.guard(now_ms, LinkEvent::Connected);
+        self.lanes.values_mut().for_each(|lane| lane.opened_at = now_ms);
         for number in self.numbers.values().copied().collect::<Vec<_>>() {
             self.start(now_ms, number);
         }
@@ -290,6 +291,9 @@ impl Outbound {
         let Some(lane) = self.lanes.get_mut(&number).filter(|lane| lane.is_in(session)) else { return };
         let answered = std::mem::take(&mut lane.asked);
         lane.waiting_since = None;
+        if matches!(why, Refusal::TopicMissing | Refusal::PartitionMissing | Refusal::OtherTopic) {
+            lane.rewind(Offset(0));
+        }
         let detail = why.to_string();
         match why {
             Refusal::Protocol(Refused::WrongRoute { upstream, epoch }) if lane.leaving.is_some() => {
@@ -363,6 +367,9 @@ impl Outbound {
                 self.start(now_ms, number);
             } else if lane.waiting_since.is_some_and(|at| now_ms.saturating_sub(at) >= STALL_MS) {
                 self.silent(now_ms, number);
+            } else if !self.level.allows(Feature::TopicIds) && lane.is_due_for_recheck(now_ms) {
+                // The previous release takes a log into any topic of its name, and says nothing when it replaces that.
+                self.tell(now_ms, number, Event::Connected);
             }
         }
         if now_ms >= self.beat_at {

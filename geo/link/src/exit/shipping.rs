@@ -101,6 +101,9 @@ impl Outbound {
         let Some(lane) = self.lanes.get_mut(&number).filter(|lane| lane.is_in(session)) else { return };
         let rose = watermark > lane.watermark;
         let answered = std::mem::take(&mut lane.asked);
+        if answered {
+            lane.rewind(watermark);
+        }
         lane.watermark = lane.watermark.max(watermark);
         lane.meter.reached(watermark);
         if rose || watermark >= lane.end {
@@ -196,13 +199,14 @@ impl Outbound {
     fn ask(&mut self, now_ms: u64, number: u32, session: u64) {
         let Some(lane) = self.lanes.get_mut(&number) else { return };
         lane.forget_frames();
-        lane.asked = true;
+        (lane.asked, lane.asked_at) = (true, now_ms);
         lane.waiting_since = Some(now_ms);
         let Lane { wanted, .. } = lane;
         self.control.push_back(Said::Ask(Ask {
             lane: number,
             session,
             place: wanted.place.clone(),
+            claim: wanted.claim.clone(),
             log: wanted.log,
             origin: wanted.origin.clone(),
             epoch: lane.route,

@@ -264,7 +264,7 @@ impl Exit {
         };
         for partition in led.iter().filter(both) {
             let states = self.ports.shared.shared(partition);
-            let acks = self.acks.round(now_ms, &partition.place, states);
+            let acks = self.acks.round(now_ms, partition, states);
             self.outbound.control.extend(acks.into_iter().map(|acks| Said::Acks(Box::new(acks))));
             if !self.outbound.may_tell() {
                 return;

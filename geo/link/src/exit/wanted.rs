@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use meridian_commitlog::Origins;
 use meridian_geo_protocol::RouteEpoch;
+use meridian_model::home::TopicClaim;
 use meridian_model::{GroupId, LogId, Offset, Region};
 
 use crate::{LedPartition, Place, Regions};
@@ -12,6 +13,7 @@ use crate::{LedPartition, Place, Regions};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Wanted {
     pub(super) place: Place,
+    pub(super) claim: Option<TopicClaim>,
     pub(super) group: GroupId,
     pub(super) log: LogId,
     pub(super) origin: Region,
@@ -35,12 +37,13 @@ pub(super) fn wanted(
 ) -> WantedLogs {
     let epoch = regions.epoch();
     let mut logs = WantedLogs::new();
-    for LedPartition { place, group, log, sealed } in led {
+    for LedPartition { place, claim, group, log, sealed } in led {
         let mut want = |log: LogId, origin: &Region, relays: bool, sealed_at: Option<Offset>| {
             let leaves = !relays && regions.leaves(&place.topic, there);
             if leaves || regions.ships(&place.topic, origin, there) {
-                let (place, origin) = (place.clone(), origin.clone());
-                let wanted = Wanted { place, group: *group, log, origin, relays, sealed_at, epoch, leaves };
+                let (place, claim, origin) = (place.clone(), claim.clone(), origin.clone());
+                let wanted =
+                    Wanted { place, claim, group: *group, log, origin, relays, sealed_at, epoch, leaves };
                 logs.insert((*group, log), wanted);
             }
         };

@@ -86,7 +86,7 @@ const LOG: LogId = LogId::from_u128(4_711);
 fn ask() -> Ask {
     let origin = region("a");
     let epoch = RouteEpoch(1);
-    Ask { lane: 1, session: 9, place: place(0), log: LOG, origin, epoch, leaving: None }
+    Ask { lane: 1, session: 9, place: place(0), claim: None, log: LOG, origin, epoch, leaving: None }
 }
 
 /// Region `b` with an empty partition, and `a`, which says nothing by itself.
@@ -221,8 +221,13 @@ async fn acks_in_a_namespace_that_is_not_shared_are_refused_and_counted() {
     let world = world();
     let caller = Caller::believed(&world).await;
     let of = SharedIn { place: crate::world::region::of("private", 0), ..born_in("a") };
-    let acks =
-        Acks { of: of.clone(), about: About::Digest([7; 32]), covered: Vec::new(), settings: Bytes::new() };
+    let acks = Acks {
+        of: of.clone(),
+        claim: None,
+        about: About::Digest([7; 32]),
+        covered: Vec::new(),
+        settings: Bytes::new(),
+    };
     caller.say(Said::Acks(Box::new(acks))).await;
     let b = &world.regions["b"];
     let refused = || b.entries[0].counts().refused.get("ACKS_NOT_SHARED").copied();

@@ -4,6 +4,7 @@ mod acks;
 mod entrance;
 mod levels;
 mod peers;
+mod recreation;
 mod rerouting;
 mod schedules;
 mod settings;

@@ -29,7 +29,12 @@ fn regions(machine: &ControlMachine, nodes: u32) -> Option<Regions> {
     let routes = routes.map(|routes| (epoch, routes.clone()));
     let nodes = nodes.min(partitions_that_leave(machine, &here)).max(1);
     let level = machine.feature_level();
-    Some(Regions { here, cluster, level, nodes, links, namespaces: namespaces.collect(), routes })
+    let replicated = machine.topics().filter(|topic| {
+        !topic.deleting && machine.namespace_regions(topic.name.tenant(), topic.name.namespace()).is_some()
+    });
+    let topics =
+        replicated.filter_map(|topic| Some((topic.name.clone(), topic.partitions.first()?.group))).collect();
+    Some(Regions { here, cluster, level, nodes, links, namespaces: namespaces.collect(), topics, routes })
 }
 
 /// Partitions of namespaces that another region has too. Each is shipped by one node at a time.

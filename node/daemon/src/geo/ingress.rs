@@ -6,8 +6,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use meridian_commitlog::Origins;
 use meridian_geo_link::{Acks, Door, DoorParts, Ingress, Place, Refusal, Tidings, Wanted, open_door};
+use meridian_machine::control::ControlMachine;
 use meridian_model::feature::FeatureLevel;
-use meridian_model::home::TenantAsk;
+use meridian_model::home::{TenantAsk, TopicClaim};
 use meridian_model::{GroupId, NodeId, Region};
 use meridian_publish::{Leader, RouteError};
 use meridian_raft::ClockBook;
@@ -61,13 +62,25 @@ impl LocalDoors for Ways {
 
 #[async_trait]
 impl Ingress for Ways {
-    async fn door(&self, place: &Place, upstream: &Region) -> Result<Door, Refusal> {
+    async fn door(
+        &self,
+        place: &Place,
+        claim: Option<&TopicClaim>,
+        upstream: &Region,
+    ) -> Result<Door, Refusal> {
         let placement =
             self.routing.placement(&place.topic, place.partition).map_err(|error| match error {
                 RouteError::NoTopic(_) | RouteError::Deleting(_) => Refusal::TopicMissing,
                 RouteError::NoPartition { .. } => Refusal::PartitionMissing,
                 _ => Refusal::NoLeader,
             })?;
+        // By the group, not by the name: the topic may have been replaced since it was looked up.
+        let is_other = |machine: &ControlMachine| {
+            machine.group(placement.group).is_none_or(|(topic, _)| machine.is_other_topic(&topic.name, claim))
+        };
+        if self.routing.control.look(is_other).ok_or(Refusal::NoLeader)? {
+            return Err(Refusal::OtherTopic);
+        }
         match self.routing.leader_of(&placement) {
             Leader::Here => Ok(self.open(placement.group, upstream.clone())),
             Leader::Elsewhere(node) => self.tunnels.door(node, placement.group, upstream.clone()),

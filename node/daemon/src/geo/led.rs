@@ -49,7 +49,13 @@ pub(crate) async fn keep(
             let partition = |OwnLogs { group, log, sealed }: &OwnLogs| {
                 let (topic, partition) = machine.group(*group).filter(|(topic, _)| !topic.deleting)?;
                 let place = Place { topic: topic.name.clone(), partition };
-                Some(LedPartition { place, group: *group, log: *log, sealed: sealed.clone() })
+                Some(LedPartition {
+                    place,
+                    claim: machine.claim(topic),
+                    group: *group,
+                    log: *log,
+                    sealed: sealed.clone(),
+                })
             };
             led.iter().filter_map(partition).collect::<Vec<_>>()
         });

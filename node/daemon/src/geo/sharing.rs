@@ -8,6 +8,7 @@ use meridian_geo_protocol::audit::HeadAt;
 use meridian_geo_protocol::{AckState, CoverageRow};
 use meridian_machine::control::{BeginAt, ControlChange, ControlMachine};
 use meridian_machine::partition::PartitionMachine;
+use meridian_model::home::TopicClaim;
 use meridian_model::subscription::Birth;
 use meridian_model::{SubscriptionId, TopicName};
 use meridian_proto::internal as pb;
@@ -94,7 +95,7 @@ async fn end(control: &ControlPlane, of: &SharedIn, version: u64) {
 
 /// What is known here of a name.
 enum Known {
-    /// The topic is not here: it may come.
+    /// The topic is not here, or another incarnation of it is: it may come.
     NoTopic,
     None,
     Same(SubscriptionId),
@@ -103,11 +104,16 @@ enum Known {
     Ended,
 }
 
-fn known(machine: &ControlMachine, topic: &TopicName, name: &str, birth: &Birth) -> Known {
+fn known(
+    machine: &ControlMachine,
+    (topic, claim): (&TopicName, Option<&TopicClaim>),
+    name: &str,
+    birth: &Birth,
+) -> Known {
     if machine.has_ended(birth) {
         return Known::Ended;
     }
-    if machine.topic(topic).is_none_or(|topic| topic.deleting) {
+    if machine.topic(topic).is_none_or(|topic| topic.deleting) || machine.is_other_topic(topic, claim) {
         return Known::NoTopic;
     }
     match (machine.subscription(topic, name), machine.subscription_birth(topic, name)) {
@@ -120,9 +126,11 @@ fn known(machine: &ControlMachine, topic: &TopicName, name: &str, birth: &Birth)
 impl SharedSubscriptions {
     /// Takes in what another region tells. One that is not here yet is created: its messages are kept from now on.
     pub(super) async fn join(&self, acks: Acks) -> Option<Wanted> {
-        let Acks { of, about, covered, settings } = acks;
+        let Acks { of, claim, about, covered, settings } = acks;
         let SharedIn { place, subscription, birth } = &of;
-        let found = self.control.look(|machine| known(machine, &place.topic, subscription, birth))?;
+        let found = self
+            .control
+            .look(|machine| known(machine, (&place.topic, claim.as_ref()), subscription, birth))?;
         match found {
             Known::Ended => Some(Wanted::Ended),
             Known::NoTopic => None,

@@ -15,6 +15,7 @@ use meridian_geo_link::{
 use meridian_geo_protocol::StallReason;
 use meridian_geo_protocol::link::LinkState;
 use meridian_model::feature::FeatureLevel;
+use meridian_model::home::TopicClaim;
 use meridian_model::link::{Link, LinkTokens, NamespaceRegions, ShipFrom};
 use meridian_model::{
     BatchBuilder, Clock, ClusterId, Codec, GroupId, Leaf, Message, NodeId, Offset, Region, RegionSet, Stamp,
@@ -73,6 +74,7 @@ fn regions(here: &str, endpoint: &str, number: u128) -> Regions {
         nodes: 1,
         links: BTreeMap::from([(other, link)]),
         namespaces: BTreeMap::from([(("default".to_owned(), "n".to_owned()), said)]),
+        topics: BTreeMap::new(),
         routes: None,
     }
 }
@@ -154,7 +156,7 @@ struct ByTunnel(Tunnels);
 
 #[async_trait]
 impl Ingress for ByTunnel {
-    async fn door(&self, asked: &Place, upstream: &Region) -> Result<Door, Refusal> {
+    async fn door(&self, asked: &Place, _: Option<&TopicClaim>, upstream: &Region) -> Result<Door, Refusal> {
         assert_eq!(*asked, place());
         self.0.door(NodeId(2), GROUP, upstream.clone())
     }
@@ -221,8 +223,13 @@ fn source(endpoint: &str, token: &str) -> There {
     let mut told = regions("a", endpoint, 1);
     told.links.values_mut().for_each(|link| link.tokens.shown = token.to_owned());
     let (directory, watched) = watch::channel(Arc::new(told));
-    let own =
-        LedPartition { place: place(), group, log: log.bounds(group).expect("here").log, sealed: Vec::new() };
+    let own = LedPartition {
+        place: place(),
+        claim: None,
+        group,
+        log: log.bounds(group).expect("here").log,
+        sealed: Vec::new(),
+    };
     let (led, seen) = watch::channel(Arc::new(vec![own]));
     let exits = Exits::new(ExitPorts {
         directory: watched,

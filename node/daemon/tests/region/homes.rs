@@ -16,29 +16,33 @@ pub(crate) fn name(text: &str) -> Name {
 pub(crate) async fn linked() -> (Region, Region) {
     let start = async |name| Region::start_with(Settings { geo: Some(name), ..Settings::default() }).await;
     let (eu, us) = (start("eu").await, start("us").await);
-    for (here, there, other) in [(&eu, &us, "us"), (&us, &eu, "eu")] {
-        let admin = here.client().admin();
-        until("the cluster is a region", async || admin.list_links().await.ok()?.here).await;
-        let token = || LinkToken::new("a-secret");
-        let endpoints = NODES.map(|node| there.geo_address(node)).into();
-        let link = NewLink {
-            token: Some(token()),
-            accepted_tokens: vec![token()],
-            ..NewLink::new(name(other), endpoints)
-        };
-        admin.add_link(link).await.expect("added");
-    }
+    link(&eu, &us, "us").await;
+    link(&us, &eu, "eu").await;
     (eu, us)
 }
 
-async fn share(region: &Region) {
+/// Adds the link from `here` to `there`, which is the region `other`.
+pub(crate) async fn link(here: &Region, there: &Region, other: &str) {
+    let admin = here.client().admin();
+    until("the cluster is a region", async || admin.list_links().await.ok()?.here).await;
+    let token = || LinkToken::new("a-secret");
+    let endpoints = NODES.map(|node| there.geo_address(node)).into();
+    let link = NewLink {
+        token: Some(token()),
+        accepted_tokens: vec![token()],
+        ..NewLink::new(name(other), endpoints)
+    };
+    admin.add_link(link).await.expect("added");
+}
+
+pub(crate) async fn share(region: &Region) {
     let admin = region.client().admin();
     admin.create_namespace("default", "shop").await.expect("created");
     let both = [name("eu"), name("us")];
     admin.set_namespace_regions("", "shop", &both, None, None).await.expect("told");
 }
 
-async fn create(region: &Region, topic: &str, partitions: u32) -> Result<(), Reason> {
+pub(crate) async fn create(region: &Region, topic: &str, partitions: u32) -> Result<(), Reason> {
     let created = region.client().admin().create_topic(NewTopic::new(topic, partitions)).await;
     created.map(drop).map_err(|error| error.refusal().expect("by the region"))
 }

@@ -18,6 +18,7 @@ mod forwarding;
 mod golden;
 mod homes;
 mod idle;
+mod incarnations;
 mod interrupted;
 mod lag;
 mod leadership;

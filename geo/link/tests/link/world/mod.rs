@@ -66,6 +66,7 @@ impl World {
                 nodes: nodes as u32,
                 links: others.map(|other| (other.clone(), link(other, nodes))).collect(),
                 namespaces: BTreeMap::from([(("default".to_owned(), "n".to_owned()), said.clone())]),
+                topics: BTreeMap::new(),
                 routes: routes.clone().map(|routes| (RouteEpoch(2), routes)),
             };
             let region = TestRegion::new(told, nodes, &wire, number as u64 + 1);

@@ -12,6 +12,7 @@ use meridian_geo_link::{
     Place, Refusal, Regions, Wanted, open_door,
 };
 use meridian_geo_protocol::Refused;
+use meridian_model::home::TopicClaim;
 use meridian_model::{
     Batch, BatchBuilder, Clock, Codec, GroupId, Message, Offset, Region, RegionSet, Stamp, TopicName, UnixMs,
 };
@@ -36,6 +37,8 @@ impl Clock for TestClock {
 pub(crate) struct Shared {
     pub(crate) log: Arc<MemoryLog>,
     pub(crate) places: Mutex<BTreeMap<Place, (GroupId, Option<usize>)>>,
+    /// Which incarnation every topic here is.
+    pub(crate) claim: Mutex<Option<TopicClaim>>,
     /// Doors by group: they close when the leader moves.
     doors: Mutex<BTreeMap<GroupId, Vec<AbortHandle>>>,
     pub(crate) full: Mutex<bool>,
@@ -92,7 +95,15 @@ impl Led for TestLed {
 
 #[async_trait]
 impl Ingress for Shared {
-    async fn door(&self, place: &Place, upstream: &Region) -> Result<Door, Refusal> {
+    async fn door(
+        &self,
+        place: &Place,
+        claim: Option<&TopicClaim>,
+        upstream: &Region,
+    ) -> Result<Door, Refusal> {
+        if self.claim.lock().as_ref().zip(claim).is_some_and(|(own, claim)| own.contradicts(claim)) {
+            return Err(Refusal::OtherTopic);
+        }
         let places = self.places.lock();
         let known = |(other, _): (&Place, _)| other.topic == place.topic;
         let missing =
@@ -169,6 +180,7 @@ impl TestRegion {
         let shared = Arc::new(Shared {
             log: Arc::new(MemoryLog::new(UnixMs(1_000_000))),
             places: Mutex::default(),
+            claim: Mutex::default(),
             doors: Mutex::default(),
             full: Mutex::new(false),
             narrow: Mutex::new(false),
@@ -236,7 +248,13 @@ impl TestRegion {
             let ours = places.iter().filter(|(_, (_, leader))| *leader == Some(number));
             let led = ours.map(|(place, (group, _))| {
                 let log = self.shared.log.bounds(*group).expect("it is here").log;
-                LedPartition { place: place.clone(), group: *group, log, sealed: Vec::new() }
+                LedPartition {
+                    place: place.clone(),
+                    claim: self.shared.claim.lock().clone(),
+                    group: *group,
+                    log,
+                    sealed: Vec::new(),
+                }
             });
             node.led.send_replace(Arc::new(led.collect()));
         }
@@ -253,7 +271,7 @@ impl TestRegion {
         self.close_doors();
     }
 
-    fn close_doors(&self) {
+    pub(crate) fn close_doors(&self) {
         let doors = std::mem::take(&mut *self.shared.doors.lock());
         doors.into_values().flatten().for_each(|door| door.abort());
     }

@@ -47,7 +47,8 @@ impl Auditor {
     /// Every log of a partition, beside what another region has of it.
     pub(crate) async fn compare(&self, place: &Place, with: &str) -> Result<Vec<pb::ComparedLog>, Failure> {
         let regions = self.regions()?;
-        let other = OtherRegion::find(&self.carrier, &regions, place, with)?;
+        let claim = self.copies.routing.control.look(|machine| machine.claim(machine.topic(&place.topic)?));
+        let other = OtherRegion::find(&self.carrier, &regions, (place, claim.flatten()), with)?;
         let placement = self.copies.placement(place).map_err(|error| of_route(&error))?;
         let mut compared = Vec::new();
         for kept in self.copies.logs(&placement).await? {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use meridian_geo_link::{Entry, Hello, PROTOCOL_VERSION, Place, Regions, Shown};
 use meridian_geo_protocol::audit::{AskHeads, Heads};
+use meridian_model::home::TopicClaim;
 use meridian_model::limits::RPC_BYTES_MAX;
 use meridian_model::link::Link;
 use meridian_model::{LogId, Region, TopicName};
@@ -52,6 +53,13 @@ impl AuditService for AuditsOfRegion {
         }
         let log = wire::log_from(&request.log).ok_or_else(|| nonsense("log"))?;
         let asked = request.asked.map(wire::asked_from).ok_or_else(|| nonsense("asked"))?;
+        let claim = wire::claim_from(request.claim).ok_or_else(|| nonsense("claim"))?;
+        if self.copies.routing.control.look(|machine| machine.is_other_topic(&topic, claim.as_ref()))
+            == Some(true)
+        {
+            let why = format!("{topic} is another topic of the same name here");
+            return Err(Failure::new(ErrorReason::NotFound, why).into());
+        }
         let place = Place { topic, partition: request.partition };
         let placement = self.copies.placement(&place).map_err(|error| of_route(&error))?;
         let heads = self.copies.heads(&placement, log, asked).await?;
@@ -66,6 +74,7 @@ pub(super) struct OtherRegion {
     region: Region,
     hello: pb::Hello,
     place: Place,
+    claim: Option<pb::TopicClaim>,
 }
 
 impl OtherRegion {
@@ -73,7 +82,7 @@ impl OtherRegion {
     pub(super) fn find(
         carrier: &GrpcCarrier,
         regions: &Regions,
-        place: &Place,
+        (place, claim): (&Place, Option<TopicClaim>),
         with: &str,
     ) -> Result<Self, Failure> {
         let link = regions.links.values().find(|link| link.region.name() == with).ok_or_else(|| {
@@ -87,7 +96,7 @@ impl OtherRegion {
         };
         let clients = link.endpoints.iter().map(client).collect::<Result<Vec<_>, Failure>>()?;
         let (region, hello) = (link.region.clone(), wire::hello(hello(regions, link)));
-        Ok(Self { clients, region, hello, place: place.clone() })
+        Ok(Self { clients, region, hello, place: place.clone(), claim: claim.map(wire::claim) })
     }
 
     /// Heads of a log there, by the first endpoint that answers. `None`: nothing of it is there.
@@ -101,6 +110,7 @@ impl OtherRegion {
             partition: self.place.partition,
             log: wire::log(log),
             asked: Some(wire::asked(ask)),
+            claim: self.claim.clone(),
         };
         let mut failure = unreachable(&self.region, "the link has no endpoints");
         for client in &self.clients {

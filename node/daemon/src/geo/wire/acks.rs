@@ -48,7 +48,7 @@ pub(crate) fn covered_from(sent: &pb::Covered) -> Option<Covered> {
     Some(Covered { log: log_from(&sent.log)?, to })
 }
 
-pub(super) fn acks(Acks { of, about, covered: known, settings }: Acks) -> pb::Acks {
+pub(super) fn acks(Acks { of, claim, about, covered: known, settings }: Acks) -> pb::Acks {
     let about = match about {
         About::Digest(digest) => Sent::Digest(digest.to_vec().into()),
         About::Told(told) => {
@@ -58,7 +58,7 @@ pub(super) fn acks(Acks { of, about, covered: known, settings }: Acks) -> pb::Ac
         }
     };
     let covered = known.iter().map(covered).collect();
-    pb::Acks { of: Some(shared(of)), about: Some(about), covered, settings }
+    pb::Acks { of: Some(shared(of)), claim: claim.map(super::claim), about: Some(about), covered, settings }
 }
 
 pub(super) fn acks_from(sent: pb::Acks) -> Option<Acks> {
@@ -67,7 +67,13 @@ pub(super) fn acks_from(sent: pb::Acks) -> Option<Acks> {
         Sent::Told(told) => About::Told(Told::decode(&told).ok()?),
     };
     let covered = sent.covered.iter().map(covered_from).collect::<Option<_>>()?;
-    Some(Acks { of: shared_from(sent.of)?, about, covered, settings: sent.settings })
+    Some(Acks {
+        of: shared_from(sent.of)?,
+        claim: super::claim_from(sent.claim)?,
+        about,
+        covered,
+        settings: sent.settings,
+    })
 }
 
 pub(super) fn answer(AcksAnswer { of, wanted }: AcksAnswer) -> pb::AcksAnswer {

@@ -1,7 +1,9 @@
 //! Topic identities, revisions and deletion records on the wire.
 
 use bytes::Bytes;
-use meridian_model::home::{Birth, Deletion, NamespaceRevision, TenantHistory, TopicIdentity, TopicRevision};
+use meridian_model::home::{
+    Birth, Deletion, NamespaceRevision, TenantHistory, TopicClaim, TopicIdentity, TopicRevision,
+};
 use meridian_model::{GroupId, TopicId, UnixMs, limits, name};
 use meridian_proto::geo as pb;
 
@@ -31,6 +33,21 @@ fn identity(identity: TopicIdentity) -> pb::TopicIdentity {
 
 fn identity_from(sent: pb::TopicIdentity) -> Option<TopicIdentity> {
     Some(TopicIdentity { birth: birth_from(sent.birth?)?, id: id_from(&sent.id)? })
+}
+
+pub(in crate::geo) fn claim(claim: TopicClaim) -> pb::TopicClaim {
+    pb::TopicClaim { identity: Some(identity(claim.identity)), home: claim.home.into(), epoch: claim.epoch }
+}
+
+/// The outer `None`: a claim is present and malformed.
+pub(in crate::geo) fn claim_from(sent: Option<pb::TopicClaim>) -> Option<Option<TopicClaim>> {
+    optional(sent, |sent| {
+        Some(TopicClaim {
+            identity: identity_from(sent.identity?)?,
+            home: region_from(&sent.home)?,
+            epoch: sent.epoch,
+        })
+    })
 }
 
 pub(super) fn revisions(revisions: Vec<NamespaceRevision>) -> Vec<pb::NamespaceRevision> {

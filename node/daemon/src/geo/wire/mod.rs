@@ -18,6 +18,7 @@ use meridian_proto::geo as pb;
 pub(crate) use acks::{covered, covered_from};
 pub(super) use audit::{asked, asked_from, heads, heads_from, kept_log, kept_log_from, log, nonsense};
 pub(super) use bring::{answer, answer_from, brought, knock_from, open, opened};
+pub(super) use history::{claim, claim_from};
 pub(super) use speech::{heard, heard_from, hello, hello_from, said, said_from};
 
 fn head_from(bytes: &Bytes) -> Option<Head> {

@@ -17,6 +17,7 @@ pub(super) fn refusal(refusal: Refusal) -> pb::Refusal {
         Refusal::Full => of(RefusalReason::Full),
         Refusal::PartitionMissing => of(RefusalReason::PartitionMissing),
         Refusal::TopicMissing => of(RefusalReason::TopicMissing),
+        Refusal::OtherTopic => of(RefusalReason::OtherTopic),
         Refusal::Damaged(detail) => pb::Refusal { detail, ..of(RefusalReason::Damaged) },
     }
 }
@@ -66,6 +67,7 @@ pub(super) fn refusal_from(sent: pb::Refusal) -> Option<Refusal> {
         RefusalReason::Full => Refusal::Full,
         RefusalReason::PartitionMissing => Refusal::PartitionMissing,
         RefusalReason::TopicMissing => Refusal::TopicMissing,
+        RefusalReason::OtherTopic => Refusal::OtherTopic,
         RefusalReason::Damaged => Refusal::Damaged(sent.detail),
     })
 }

@@ -68,7 +68,7 @@ pub(in crate::geo) fn hello_from(sent: pb::Hello) -> Option<Hello> {
     })
 }
 
-fn ask(Ask { lane, session, place, log, origin, epoch, leaving }: Ask) -> pb::Ask {
+fn ask(Ask { lane, session, place, claim, log, origin, epoch, leaving }: Ask) -> pb::Ask {
     let Place { topic, partition } = place;
     pb::Ask {
         lane,
@@ -80,6 +80,7 @@ fn ask(Ask { lane, session, place, log, origin, epoch, leaving }: Ask) -> pb::As
         log: Bytes::copy_from_slice(&log.0),
         origin: origin.into(),
         route_epoch: epoch.0,
+        claim: claim.map(super::claim),
         leaving_below: leaving.map(|barrier| barrier.0),
     }
 }
@@ -112,6 +113,7 @@ fn ask_from(sent: pb::Ask) -> Option<Ask> {
         lane: sent.lane,
         session: sent.session,
         place: Place { topic, partition: sent.partition },
+        claim: super::claim_from(sent.claim)?,
         log: log_from(&sent.log)?,
         origin: region_from(&sent.origin)?,
         epoch: RouteEpoch(sent.route_epoch),

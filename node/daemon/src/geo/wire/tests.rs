@@ -13,7 +13,7 @@ use meridian_geo_protocol::{AckEpoch, AckSet, Refused, RouteEpoch, Told};
 use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{
     Birth, Deletion, HomeVersion, NamespaceRevision, NamespaceTold, TenantAsk, TenantDigest, TenantHistory,
-    TenantOffer, TenantTold, TopicIdentity, TopicRevision, TopicTold,
+    TenantOffer, TenantTold, TopicClaim, TopicIdentity, TopicRevision, TopicTold,
 };
 use meridian_model::subscription;
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, Retention};
@@ -47,12 +47,17 @@ fn refusals() -> Vec<Refusal> {
         Refusal::Full,
         Refusal::PartitionMissing,
         Refusal::TopicMissing,
+        Refusal::OtherTopic,
         Refusal::Damaged("how".into()),
     ]
 }
 
 fn identity() -> TopicIdentity {
     TopicIdentity { birth: Birth { region: region("c"), group: GroupId(5) }, id: Some(TopicId::from_u128(6)) }
+}
+
+fn claimed() -> Option<TopicClaim> {
+    Some(TopicClaim { identity: identity(), home: region("a"), epoch: 2 })
 }
 
 fn history() -> TenantHistory {
@@ -123,8 +128,8 @@ fn acks() -> [Acks; 2] {
     let settings = Bytes::from_static(b"settings");
     let digest = About::Digest([7; 32]);
     [
-        Acks { of: of.clone(), about: About::Told(told), covered, settings },
-        Acks { of, about: digest, covered: Vec::new(), settings: Bytes::new() },
+        Acks { of: of.clone(), claim: claimed(), about: About::Told(told), covered, settings },
+        Acks { of, claim: None, about: digest, covered: Vec::new(), settings: Bytes::new() },
     ]
 }
 
@@ -134,7 +139,8 @@ fn everything_said() -> Vec<Said> {
     let place = Place { topic, partition: 4 };
     let (log, origin, epoch) = (LogId::from_u128(8), region("c"), RouteEpoch(2));
     let heartbeat = Heartbeat { at: UnixMs(5), end: Offset(6), bytes: 0 };
-    let asked = Ask { lane: 1, session: 2, place, log, origin, epoch, leaving: Some(Offset(7)) };
+    let asked =
+        Ask { lane: 1, session: 2, place, claim: claimed(), log, origin, epoch, leaving: Some(Offset(7)) };
     let mut said = vec![
         Said::Hello(Hello {
             version: 1,
@@ -144,7 +150,7 @@ fn everything_said() -> Vec<Said> {
             token: "secret".into(),
             level: FeatureLevel::LATEST,
         }),
-        Said::Ask(Ask { leaving: None, ..asked.clone() }),
+        Said::Ask(Ask { leaving: None, claim: None, ..asked.clone() }),
         Said::Ask(asked),
         Said::Leave { lane: 3 },
         Said::Beats(vec![Beat { lane: 1, heartbeat }]),

@@ -1,7 +1,9 @@
 //! Identities of shared topics, and the age of shared settings. Rows are written from feature level 2 on.
 
 use meridian_model::feature::Feature;
-use meridian_model::home::{Birth, NamespaceRevision, NamespaceTold, TopicIdentity, TopicRevision};
+use meridian_model::home::{
+    Birth, NamespaceRevision, NamespaceTold, TopicClaim, TopicIdentity, TopicRevision,
+};
 use meridian_model::topology::Topic;
 use meridian_model::{TopicId, TopicName, UnixMs};
 use serde::{Deserialize, Serialize};
@@ -48,6 +50,21 @@ impl ControlMachine {
             }
             _ => self.local_identity(topic),
         }
+    }
+
+    /// How this region names a topic to others. `None` where no home decides on its namespace: there each region creates
+    /// the topic for itself, and the name is all that they share.
+    pub fn claim(&self, topic: &Topic) -> Option<TopicClaim> {
+        let at = &self.home(topic.name.tenant())?.at;
+        let said = self.namespace_regions(topic.name.tenant(), topic.name.namespace())?;
+        let claim = || TopicClaim { identity: self.identity(topic), home: at.home.clone(), epoch: at.epoch };
+        said.regions.contains(&at.home).then(claim)
+    }
+
+    /// Whether the topic of this name here is not the one that another region means. Without a claim it is.
+    pub fn is_other_topic(&self, name: &TopicName, claimed: Option<&TopicClaim>) -> bool {
+        let own = self.topic(name).and_then(|topic| self.claim(topic));
+        own.zip(claimed).is_some_and(|(own, claimed)| own.contradicts(claimed))
     }
 
     /// The identity of a topic that was created in this region.

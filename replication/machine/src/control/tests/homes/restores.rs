@@ -353,3 +353,38 @@ fn level_1_region_hears_nothing_of_a_restored_home_until_that_is_promoted() {
         "by the rule of level 1 itself"
     );
 }
+
+/// Whether `to` takes the topic `shop/t` of `from` for another one than its own.
+fn refuses(world: &mut World, from: &str, to: &str) -> bool {
+    let (sender, name) = (&world.at(from).machine, topic("shop/t"));
+    let claim = sender.claim(sender.topic(&name).expect("there"));
+    world.at(to).machine.is_other_topic(&name, claim.as_ref())
+}
+
+#[test]
+fn recreated_topic_is_another_one_in_both_directions_until_it_is_followed() {
+    for finalized in MIXES {
+        let mut world = sharing(&BOTH, Shape::Mesh, finalized);
+        assert!(!refuses(&mut world, "eu", "us") && !refuses(&mut world, "us", "eu"));
+        world.ok("eu", delete("shop/t"));
+        world.finish_deletions();
+        world.ok("eu", create("shop/t", 1, 1, ""));
+        assert!(refuses(&mut world, "eu", "us") && refuses(&mut world, "us", "eu"));
+        settled(&mut world);
+        assert!(!refuses(&mut world, "eu", "us") && !refuses(&mut world, "us", "eu"));
+    }
+}
+
+#[test]
+fn homes_that_never_heard_of_each_other_share_topics_by_name() {
+    let mut world = World::new(&BOTH, Shape::Mesh);
+    for name in BOTH {
+        world.finalize(name);
+        for change in [namespace("shop"), share("shop", &BOTH), create("shop/t", 1, 1, "")] {
+            world.ok(name, change);
+        }
+    }
+    assert!(!refuses(&mut world, "us", "eu"));
+    settled(&mut world);
+    assert!(!refuses(&mut world, "us", "eu") && orphans(&mut world, "us").is_empty());
+}

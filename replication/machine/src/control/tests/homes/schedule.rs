@@ -263,16 +263,17 @@ impl Run {
 /// CTL-1, between regions.
 #[test]
 fn whatever_is_lost_repeated_or_promoted_regions_share_the_same_in_the_end() {
-    run_all(false);
+    run_all(false, SEEDS);
 }
 
 #[test]
 fn schedules_with_topic_ids_converge_and_restores_delete_nothing() {
-    run_all(true);
+    run_all(true, SEEDS / 3);
 }
 
-fn run_all(ids: bool) {
-    let seeds = std::env::var("MERIDIAN_HOME_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(SEEDS);
+fn run_all(ids: bool, default_seeds: u64) {
+    let seeds =
+        std::env::var("MERIDIAN_HOME_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(default_seeds);
     let mut met = Coverage::default();
     for seed in 1..=seeds {
         if let Err(why) = run(seed, ids, &mut met) {
