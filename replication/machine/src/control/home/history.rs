@@ -140,12 +140,15 @@ impl ControlMachine {
         let known = self.revision(&Subject::topic(name));
         let mut identity = TopicIdentity { birth: topic.birth.clone(), id: revision.and_then(|of| of.id) };
         let told_at = revision.map(|revision| revision.settings_at);
+        let older = told_at.is_some_and(|at| at < known.settings_at);
         let stale = match (self.topic(name), self.standing(&known.subject)) {
             (Some(here), _) if here.deleting => return true,
-            (None, _) | (_, None) => false,
+            (None, _) => false,
+            // It was shared before, if it has a revision.
+            (_, None) => older,
             (Some(here), Some(_)) if self.identity(here).matches(&identity) => {
                 identity.id = identity.id.or(self.identity(here).id);
-                told_at.is_some_and(|at| at < known.settings_at)
+                older
             }
             // Topics of one name that two regions had before they shared a home become one.
             (_, Some(Standing::Offered)) => true,

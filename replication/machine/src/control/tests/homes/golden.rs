@@ -1,8 +1,11 @@
 //! Version 1 of the commands and rows of homes, byte by byte.
 
-use meridian_model::home::{Birth, HomeVersion, NamespaceTold, TenantOffer, TenantTold, TopicTold};
+use meridian_model::home::{
+    Birth, Deletion, HomeVersion, NamespaceRevision, NamespaceTold, TenantHistory, TenantOffer, TenantTold,
+    TopicIdentity, TopicRevision, TopicTold,
+};
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, Retention};
-use meridian_model::{GroupId, RegionSet, UnixMs};
+use meridian_model::{GroupId, RegionSet, TopicId, UnixMs};
 
 use super::super::golden::{bytes, hex};
 use super::super::linking::region;
@@ -31,7 +34,7 @@ fn namespaces() -> Vec<NamespaceTold> {
 }
 
 /// One of each kind, in order of the kind.
-fn changes() -> [ControlChange; 4] {
+fn changes() -> [ControlChange; 7] {
     let at = |epoch| HomeVersion { epoch, home: region("eu"), version: 300 };
     let told = TenantTold {
         tenant: "acme".into(),
@@ -43,19 +46,39 @@ fn changes() -> [ControlChange; 4] {
         asked: vec!["air".into(), "shop".into()],
     };
     let offer = TenantOffer { tenant: "acme".into(), at: at(2), namespaces: namespaces() };
+    let topics = vec![TopicRevision { id: Some(TopicId::from_u128(6)), settings_at: UnixMs(7) }];
+    let revisions = vec![NamespaceRevision { settings_at: UnixMs(5), topics }];
+    let deleted = TopicIdentity { birth: Birth { region: region("eu"), group: GroupId(300) }, id: None };
+    let deletions = vec![
+        Deletion { namespace: "shop".into(), topic: Some(("t".into(), deleted)) },
+        Deletion { namespace: "air".into(), topic: None },
+    ];
+    let history = Box::new(TenantHistory {
+        changed_at: UnixMs(4),
+        restored_from: Some(at(1)),
+        revisions: revisions.clone(),
+        deletions,
+    });
+    let (told, offer) = (Box::new(told), Box::new(offer));
     [
         act(HomeAct::HandTo(region("us"))),
-        ControlChange::Follow { from: region("eu"), told: Box::new(told), copies: 3, seed: 7 },
-        ControlChange::TakeOffer { from: region("us"), offer: Box::new(offer), copies: 3, seed: 7 },
+        ControlChange::Follow { from: region("eu"), told: told.clone(), copies: 3, seed: 7 },
+        ControlChange::TakeOffer { from: region("us"), offer: offer.clone(), copies: 3, seed: 7 },
         settle_orphan("t", true),
+        ControlChange::FollowWithHistory { from: region("eu"), told, history, copies: 3, seed: 7 },
+        ControlChange::TakeOfferWithRevisions { from: region("us"), offer, revisions, copies: 3, seed: 7 },
+        ControlChange::AdvanceHomeVersion { tenant: "acme".into(), past: at(2) },
     ]
 }
 
-const COMMANDS: [&str; 4] = [
+const COMMANDS: [&str; 7] = [
     "01011ce8071c0764656661756c740002757300",
     "01011de8071d0265750461636d6502026575ac020101026575ac0201027573010473686f7001020265750275730001090001010174026575ac020401ac0200000107010361697202036169720473686f700307",
     "01011ee8071e0275730461636d6502026575ac02010473686f7001020265750275730001090001010174026575ac020401ac02000001070307",
     "01011fe8071f0764656661756c740764656661756c7401740100",
+    "010125e807250265750461636d6502026575ac020101026575ac0201027573010473686f7001020265750275730001090001010174026575ac020401ac0200000107010361697202036169720473686f70040101026575ac02010501010000000000000000000000000000000607020473686f70010174026575ac020003616972000307",
+    "010126e807260275730461636d6502026575ac02010473686f7001020265750275730001090001010174026575ac020401ac02000001070105010100000000000000000000000000000006070307",
+    "010127e807270461636d6502026575ac02",
 ];
 
 #[test]

@@ -388,3 +388,17 @@ fn homes_that_never_heard_of_each_other_share_topics_by_name() {
     settled(&mut world);
     assert!(!refuses(&mut world, "us", "eu") && orphans(&mut world, "us").is_empty());
 }
+
+/// The restored home has the namespace as its own, so the follower makes it its own too, until it is shared again.
+#[test]
+fn sharing_again_after_a_restore_does_not_shorten_retention() {
+    let mut world = sharing(&BOTH, Shape::Mesh, &BOTH);
+    for change in [namespace("air"), create("air/a", 1, 1, ""), configure("air/a", 5)] {
+        world.ok("eu", change);
+    }
+    lose(&mut world, [share("air", &BOTH), configure("air/a", 900)]);
+    settled(&mut world);
+    world.ok("eu", share("air", &BOTH));
+    settled(&mut world);
+    assert_eq!(world.at("us").machine.topic(&topic("air/a")).expect("kept").retention.age_ms, Some(900));
+}
