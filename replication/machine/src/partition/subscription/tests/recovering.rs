@@ -54,7 +54,7 @@ fn redirect_queues_waiting_letters_for_the_new_destination_once() {
     let mut partition = Partition::subscribed(rules);
     (0..3).for_each(|_| partition.send(1, 0));
     bury(&mut partition, 0..3);
-    let (stamp, id, to) = (NOW, ORDERS, LogId::from_u128(77));
+    let (stamp, id, to) = (NOW, ORDERS, LogId::from_u128(78));
     partition.apply(SubscriptionCommand::Moved { stamp, id, destination: ELSEWHERE, through_sequence: 0 });
 
     let redirect = SubscriptionCommand::Redirect { stamp, id, from: ELSEWHERE, to };
