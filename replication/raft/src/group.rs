@@ -11,7 +11,7 @@ use meridian_model::{GroupId, LogId as HistoryId, NodeId, ReplicaId, UnixMs};
 use meridian_storage::{Disk, WriterHandle};
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{ReadPolicy, TransferLeaderRequest};
+use openraft::raft::TransferLeaderRequest;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinHandle;
 
@@ -25,9 +25,10 @@ use crate::origins::frames::FrameQueue;
 use crate::precedence::Precedence;
 use crate::proposer::{ProposeError, Proposer};
 use crate::quiet::{self, Lease, QUIET_SILENCE_MAX, Quiet};
+use crate::read_index::Rounds;
 use crate::timing::GroupConfig;
 use crate::types::{CommandBytes, Raft, ReplicaNode, Reply, TypeConfig};
-use crate::view::{Applied, GroupView};
+use crate::view::GroupView;
 
 /// Which replica of what.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +72,7 @@ pub struct Group {
     /// When a leader last sent something.
     heard: parking_lot::Mutex<tokio::time::Instant>,
     lease: Lease,
+    read_rounds: Rounds,
     /// Whether openraft looks at its election timer.
     ticks: AtomicBool,
 }
@@ -105,6 +107,7 @@ impl Group {
             purger,
             heard,
             lease,
+            read_rounds: Rounds::default(),
             ticks,
         }))
     }
@@ -160,6 +163,10 @@ impl Group {
 
     pub(crate) fn lease(&self) -> &Lease {
         &self.lease
+    }
+
+    pub(crate) fn read_rounds(&self) -> &Rounds {
+        &self.read_rounds
     }
 
     /// How openraft stands.
@@ -360,20 +367,6 @@ impl Group {
     pub fn destructive_time(&self) -> Option<UnixMs> {
         let voters: Vec<NodeId> = self.members().0.into_values().collect();
         self.parts.clocks.quorum_time(&voters)?.destructive()
-    }
-
-    /// Confirms leadership with a quorum, waits until all that was committed before is applied, and returns
-    /// the state then: nothing acked before this call is missing from it.
-    pub async fn linearizable(&self, patience: Duration) -> Result<Applied, ProposeError> {
-        if !self.is_leader() {
-            return Err(ProposeError::NotLeader { leader: self.leader() });
-        }
-        let confirmed = async { self.raft().await.ensure_linearizable(ReadPolicy::ReadIndex).await };
-        match tokio::time::timeout(patience, confirmed).await {
-            Ok(Ok(_)) => Ok(self.view.applied()),
-            Ok(Err(error)) => Err(ProposeError::of_confirmation(&error)),
-            Err(_) => Err(ProposeError::Unavailable("no quorum answered in time".into())),
-        }
     }
 
     /// Hands leadership to another voter.

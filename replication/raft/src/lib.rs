@@ -23,6 +23,7 @@ mod ports;
 mod precedence;
 pub mod proposer;
 mod quiet;
+mod read_index;
 pub mod registry;
 mod relocation;
 mod renewal;

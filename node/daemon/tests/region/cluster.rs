@@ -16,7 +16,7 @@ use meridian_daemon::listen::TcpListen;
 use meridian_daemon::{Node, NodeParts};
 use meridian_model::feature::FeatureLevel;
 use meridian_model::{GroupId, Incarnation};
-use meridian_raft::network::TcpDial;
+use meridian_raft::network::{Dial, TcpDial};
 use meridian_raft::{Group, Registry};
 use meridian_sdk::admin::{GroupInfo, NewTopic, TopicInfo};
 use meridian_sdk::{Client, ClientConfig, Retention};
@@ -94,6 +94,8 @@ pub(crate) struct Region {
     seats: BTreeMap<u64, Seat>,
     /// The last part of a node's IP address, where it is not the node's number.
     moved: BTreeMap<u64, u64>,
+    /// How nodes reach their peers, where it is not directly.
+    dials: BTreeMap<u64, Arc<dyn Dial>>,
     pub(crate) clock: Arc<MovableClock>,
 }
 
@@ -139,7 +141,12 @@ impl Region {
             let incarnation = Incarnation::from_u128(u128::from(node));
             (node, Seat { engine: Arc::default(), clock: NodeClock::of(&clock), incarnation, running: None })
         });
-        Self { number, settings, seats: seats.into(), moved: BTreeMap::new(), clock }
+        Self { number, settings, seats: seats.into(), moved: BTreeMap::new(), dials: BTreeMap::new(), clock }
+    }
+
+    /// From its next start on a node reaches its peers through `dial`.
+    pub(crate) fn dial_with(&mut self, node: u64, dial: Arc<dyn Dial>) {
+        self.dials.insert(node, dial);
     }
 
     /// Waits until every running node knows the cluster.
@@ -244,7 +251,7 @@ impl Region {
             writer,
             writes,
             writer_thread: true,
-            dial: Arc::new(TcpDial),
+            dial: self.dials.get(&node).cloned().unwrap_or_else(|| Arc::new(TcpDial)),
             listen: Arc::new(TcpListen),
             authentication: Arc::new(Anonymous),
             clock: Arc::clone(&seat.clock) as _,

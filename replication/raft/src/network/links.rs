@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use meridian_model::NodeId;
 use meridian_model::feature::{FeatureLevel, LevelRange};
 use meridian_model::limits::RPC_BYTES_MAX;
 use meridian_proto::cluster_id;
-use meridian_proto::internal::Hello;
 use meridian_proto::internal::peer_service_client::PeerServiceClient;
+use meridian_proto::internal::{Call, Hello, answer};
 use parking_lot::{Mutex, RwLock};
 use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor;
@@ -160,6 +161,16 @@ impl Links {
     pub(super) fn lane(self: &Arc<Self>, node: NodeId, kind: LaneKind) -> Arc<Lane> {
         let mut lanes = self.lanes.lock();
         Arc::clone(lanes.entry((node, kind)).or_insert_with(|| Lane::spawn(self, node, kind)))
+    }
+
+    /// Sends one call on the lane for heartbeats and votes. `None`: no answer came within `patience`.
+    pub(crate) async fn call(
+        self: &Arc<Self>,
+        node: NodeId,
+        call: Call,
+        patience: Duration,
+    ) -> Option<answer::Body> {
+        self.lane(node, LaneKind::Urgent).call(call, patience).await.ok()?.body
     }
 
     /// The greeting that opens a stream to `node`.
