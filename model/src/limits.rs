@@ -105,6 +105,10 @@ pub const TOPICS_MAX: usize = 10_000;
 pub const GROUPS_MAX: u64 = 100_000;
 /// Nodes of one region.
 pub const NODES_MAX: usize = 64;
+/// Runs of a node's process that its disk remembers, to check its peers' memory of it against.
+pub const DISK_RUNS_MAX: usize = 256;
+/// Earlier incarnations of each peer that a node remembers.
+pub const REPLACED_INCARNATIONS_MAX: usize = 8;
 /// One address of a node, `host:port`, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 512;
 /// Producer names whose epoch the control group keeps.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use meridian_config::{ClusterConfig, Config, FounderConfig, GeoConfig, ListenConfig, NodeConfig};
+use meridian_config::{
+    ClusterConfig, Config, FounderConfig, GeoConfig, ListenConfig, NodeConfig, StorageConfig,
+};
 use meridian_daemon::authentication::Anonymous;
 use meridian_daemon::{Node, NodeParts};
 use meridian_model::{Incarnation, Region};
@@ -36,6 +38,8 @@ pub(crate) struct Site {
     pub(crate) skew_ms: i64,
     /// From which the names of its disks follow: another one for each machine of a run.
     pub(crate) seed: String,
+    /// Its disk will lie about syncs. The node is told, or it would report a rollback before the checkers see a loss.
+    pub(crate) lies: bool,
 }
 
 impl Site {
@@ -221,7 +225,7 @@ fn config(site: &Site) -> Config {
         geo: site.region.clone().map(|region| GeoConfig { region }),
         raft: Default::default(),
         membership: Default::default(),
-        storage: Default::default(),
+        storage: StorageConfig { unsafe_no_sync: site.lies, ..StorageConfig::default() },
         limits: Default::default(),
         log: Default::default(),
     }

@@ -242,6 +242,7 @@ fn site(plan: &Plan, place: usize) -> Site {
         disk_us: plan.disk_us[place],
         skew_ms: plan.skew_ms[place],
         seed: format!("{}/{place}", plan.seed),
+        lies: plan.plant == Plant::LyingDisks,
     }
 }
 

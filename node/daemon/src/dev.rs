@@ -10,6 +10,7 @@ use meridian_config::{
     ClusterConfig, Config, FounderConfig, GeoConfig, LimitsConfig, ListenConfig, LogConfig, NodeConfig,
     RaftConfig, StorageConfig,
 };
+use meridian_daemon::NodeError;
 use meridian_daemon::descriptors::Budget;
 use meridian_daemon::telemetry::logs;
 
@@ -122,13 +123,17 @@ async fn play(args: &DevArgs, opened: &mut Vec<Opened>) -> Result<(), ServeError
         let failures = nodes.iter_mut().map(|node| Box::pin(node.failed()));
         tokio::select! {
             () = told_to_stop => None,
-            (error, ..) = futures::future::select_all(failures) => Some(error),
+            (error, nth, _) = futures::future::select_all(failures) => Some((error, nth)),
         }
     };
+    if let Some((NodeError::RolledBack(found), nth)) = &failure {
+        let config = args.config((*nth as u64 / args.nodes) as u16, nodes[*nth].id().0);
+        serve::restart_after_rollback(&config.node.data, found);
+    }
     for node in nodes {
         node.stop().await;
     }
-    failure.map_or(Ok(()), |error| Err(error.into()))
+    failure.map_or(Ok(()), |(error, _)| Err(error.into()))
 }
 
 impl DevArgs {

@@ -119,6 +119,10 @@ impl Formation {
             }
         };
         let group = self.open(replica, origin.clone()).await?;
+        if self.parts.links.rollback().cleared().await.is_err() {
+            // This incarnation must not register again, and the node is about to stop.
+            return std::future::pending().await;
+        }
         if let Some(Origin::Seed(plan)) = origin {
             self.form(&group, &plan).await?;
         }

@@ -20,6 +20,7 @@ pub mod node;
 #[cfg(feature = "rocks")]
 mod on_disk;
 mod probe;
+mod rollback;
 mod rooms;
 mod routes;
 mod server;

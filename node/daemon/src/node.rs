@@ -10,6 +10,7 @@ use meridian_model::{Clock, Incarnation, NodeId, Region};
 use meridian_raft::alone::Fence;
 use meridian_raft::log_store::TailBudget;
 use meridian_raft::network::{AddressBook, Dial, Links, Pace, TlsDial};
+use meridian_raft::rollback::RolledBack;
 use meridian_raft::{
     ClockBook, GroupParts, Metronome, Registry, Renewal, Signs, Supervisor, TaskPanicked, Vigil,
 };
@@ -29,7 +30,7 @@ use crate::rooms::{Listeners, Rooms};
 use crate::server::Life;
 use crate::storage_format::StorageFormat;
 use crate::tls::{Tls, TlsError};
-use crate::writer_thread;
+use crate::{rollback, writer_thread};
 
 /// How long a write may hang before the node gives up, so that another one leads.
 const STALL_MAX: Duration = Duration::from_secs(10);
@@ -106,6 +107,10 @@ pub enum NodeError {
     /// A background task panicked.
     #[error(transparent)]
     Task(#[from] TaskPanicked),
+    /// The disk has lost state that a peer has seen, and the node takes no part in Raft any more. Whoever runs it
+    /// starts it again with an empty engine, a new incarnation and `may_only_join`.
+    #[error(transparent)]
+    RolledBack(#[from] RolledBack),
     /// A server stopped.
     #[error("the {0} listener failed: {1}")]
     Server(&'static str, String),
@@ -256,11 +261,12 @@ impl Node {
         let (failed, failures) = tokio::sync::mpsc::channel(8);
         let supervisor = group_parts.links.supervisor().clone();
         let life = Life { stopped, failed: failed.clone(), supervisor: supervisor.clone() };
+        let detection = rollback::start(&rooms, &life).await?;
         let mut tasks = rooms.serve(listeners, &life);
         let metrics = rooms.serve_metrics(&mut tasks).await?;
         tasks.extend(rooms.keep(space(parts.watched_folder), &life));
         tasks.extend(keep_time(&group_parts, &registry, signs, parts.release_memory));
-        tasks.push(rooms.join_cluster(failed));
+        tasks.extend([detection, rooms.join_cluster(failed)]);
         Ok(Node {
             own,
             addresses,

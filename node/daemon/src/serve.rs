@@ -1,7 +1,8 @@
 //! `meridian serve`: one node on real disk, network and clock.
 
+use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -11,6 +12,7 @@ use meridian_daemon::folder::{DataFolder, FolderError};
 use meridian_daemon::telemetry::logs;
 use meridian_daemon::{Node, NodeError, NodeParts};
 use meridian_model::{Clock, NodeId, UnixMs};
+use meridian_raft::rollback::RolledBack;
 use meridian_raft::runtime::next_random;
 use meridian_storage::rocks::{Closed, RocksOptions};
 use meridian_storage::{EngineError, RocksEngine};
@@ -147,7 +149,22 @@ async fn serve(config: Config, opened: &mut Vec<Opened>) -> Result<(), ServeErro
             tracing::error!(%error, "the data could not be marked as condemned");
         }
     }
+    if let NodeError::RolledBack(found) = &failure {
+        restart_after_rollback(&data, found);
+    }
     Err(failure.into())
+}
+
+/// Condemns a rolled-back data directory and replaces this process with a new run of the same command, which
+/// quarantines the data and joins the cluster empty. Returns only if that fails.
+pub(crate) fn restart_after_rollback(data: &Path, found: &RolledBack) {
+    tracing::error!(%found, "this node restarts, quarantines its data and joins again with new replicas");
+    let program = DataFolder::condemn(data, &found.to_string()).and_then(|()| std::env::current_exe());
+    let error = match program {
+        Ok(program) => Command::new(program).args(std::env::args_os().skip(1)).exec(),
+        Err(error) => error,
+    };
+    tracing::error!(%error, "this node cannot restart itself: start it again");
 }
 
 /// Opens the data folder, sets damaged data aside, and starts the node. The folder stays locked in `opened`.

@@ -10,6 +10,7 @@ use meridian_daemon::folder::{DataFolder, FolderError};
 use meridian_machine::control::ControlMachine;
 use meridian_model::{GroupId, Incarnation, LogId, NodeId};
 use meridian_raft::alone::{self, Fence, Remains};
+use meridian_raft::rollback;
 use meridian_storage::rocks::RocksOptions;
 use meridian_storage::{Engine, EngineError, RocksEngine, WriteSet};
 
@@ -113,6 +114,8 @@ fn recover_stored(engine: &Arc<dyn Engine>, own: NodeId, args: &UnsafeRecoverArg
         println!("  {}: {}", name_of(&control, of.group), verdict(of, own, &nodes, alone.is_some()));
         alone.into_iter().for_each(|one| one.writes().iter().cloned().for_each(|write| set.push(write)));
     }
+    let goes_on_alone = !set.is_empty();
+    rollback::note_unsafe_recovery(&**engine, &nodes, goes_on_alone, &mut set)?;
     let mut fence = Fence::of_stopped(&**engine)?;
     fence.lives.extend(lost);
     fence.store(&mut set)?;

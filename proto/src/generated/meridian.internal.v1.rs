@@ -549,6 +549,36 @@ pub struct Hello {
     /// host:port of the sender's raft listener. The receiver tries it if the address it has fails.
     #[prost(string, tag = "10")]
     pub raft_address: ::prost::alloc::string::String,
+    /// Absent from nodes that do not detect rollbacks.
+    #[prost(message, optional, tag = "11")]
+    pub disk: ::core::option::Option<DiskGreeting>,
+}
+/// What each end of an exchange tells the other about their disks. The answering end sends it in the response header
+/// `meridian-disk-bin`, so that it arrives before the first call leaves.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiskGreeting {
+    /// The sender's disk. Its frames update `writes`.
+    #[prost(message, optional, tag = "1")]
+    pub own: ::core::option::Option<DiskMark>,
+    /// The latest state of the receiver's disk that the sender has seen.
+    #[prost(message, optional, tag = "2")]
+    pub remembered: ::core::option::Option<DiskMark>,
+    /// Incarnations of the receiver that the sender has seen replaced; 16 bytes each.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub replaced_incarnations: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+/// A state that a node's disk has durably reached.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiskMark {
+    /// 16 bytes.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub incarnation: ::prost::bytes::Bytes,
+    /// Drawn at each start of the node.
+    #[prost(fixed64, tag = "2")]
+    pub run: u64,
+    /// Starts, and synced writes of log entries or votes, over all runs.
+    #[prost(uint64, tag = "3")]
+    pub writes: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExchangeRequest {
@@ -565,6 +595,9 @@ pub struct ExchangeRequest {
     /// A write of the sender hangs: it should lead nothing.
     #[prost(bool, tag = "5")]
     pub disk_stalled: bool,
+    /// `DiskMark.writes` of the sender now; 0: nothing to remember.
+    #[prost(uint64, tag = "10")]
+    pub disk_writes: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExchangeResponse {
@@ -576,6 +609,8 @@ pub struct ExchangeResponse {
     pub disk_full: bool,
     #[prost(bool, tag = "4")]
     pub disk_stalled: bool,
+    #[prost(uint64, tag = "10")]
+    pub disk_writes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogPosition {

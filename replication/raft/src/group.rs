@@ -26,6 +26,7 @@ use crate::precedence::Precedence;
 use crate::proposer::{ProposeError, Proposer};
 use crate::quiet::{self, Lease, QUIET_SILENCE_MAX, Quiet};
 use crate::read_index::Rounds;
+use crate::restart_votes::RestartVotes;
 use crate::timing::GroupConfig;
 use crate::types::{CommandBytes, Raft, ReplicaNode, Reply, TypeConfig};
 use crate::view::GroupView;
@@ -73,6 +74,7 @@ pub struct Group {
     heard: parking_lot::Mutex<tokio::time::Instant>,
     lease: Lease,
     read_rounds: Rounds,
+    restart_votes: Arc<RestartVotes>,
     /// Whether openraft looks at its election timer.
     ticks: AtomicBool,
 }
@@ -81,7 +83,8 @@ impl Group {
     /// Opens the replica from what is stored and starts it. Joins nothing by itself: a new group begins with
     /// [`Group::initialize`] on its founders.
     pub async fn open(identity: GroupIdentity, parts: GroupParts) -> Result<Arc<Group>, io::Error> {
-        let GroupIdentity { group, history, .. } = identity;
+        let GroupIdentity { group, history, replica } = identity;
+        parts.links.rollback().replica_opened();
         let (writer, budget, keep) = (parts.writer.clone(), Arc::clone(&parts.budget), parts.disk.clone());
         let log = parts.disk.read(move |_| Ok(LogStore::open(group, writer, keep, budget))).await?;
         let log = log.inspect_err(|error| parts.disk.report_if_damage(group, error))?;
@@ -90,7 +93,9 @@ impl Group {
         let (view, trims) = (machine.view(), machine.trims());
         let quiet = Quiet::default();
         let ends_at = log.last_index();
-        let raft = start(identity, &parts, &quiet, log, machine, false).await?;
+        let restart_votes =
+            RestartVotes::new(group, replica.0, Arc::clone(&parts.links), parts.config.lease(), ends_at == 0);
+        let raft = start(identity, &parts, &quiet, &restart_votes, log, machine, false).await?;
         let lease = Lease { instance: Instance::new(raft, ends_at), quiet, length: parts.config.lease() };
         let proposer = Proposer::spawn(lease.clone(), Arc::clone(&view), &parts);
         let purger =
@@ -108,6 +113,7 @@ impl Group {
             heard,
             lease,
             read_rounds: Rounds::default(),
+            restart_votes,
             ticks,
         }))
     }
@@ -167,6 +173,10 @@ impl Group {
 
     pub(crate) fn read_rounds(&self) -> &Rounds {
         &self.read_rounds
+    }
+
+    pub(crate) fn restart_votes(&self) -> &Arc<RestartVotes> {
+        &self.restart_votes
     }
 
     /// How openraft stands.
@@ -402,13 +412,20 @@ pub(crate) async fn start(
     identity: GroupIdentity,
     parts: &GroupParts,
     quiet: &Quiet,
+    restart_votes: &Arc<RestartVotes>,
     log: LogStore,
     machine: MachineStore,
     stays_leader: bool,
 ) -> Result<Raft, io::Error> {
     let GroupIdentity { group, replica, .. } = identity;
     let standing = Standing::default();
-    let network = GroupNetwork::new(Arc::clone(&parts.links), group, quiet.clone(), Arc::clone(&standing));
+    let network = GroupNetwork::new(
+        Arc::clone(&parts.links),
+        group,
+        quiet.clone(),
+        Arc::clone(&standing),
+        Arc::clone(restart_votes),
+    );
     let config = parts.config.raft(group.to_string(), stays_leader)?;
     let raft = Raft::new(replica.0, config, network, log, machine).await.map_err(io::Error::other)?;
     // Set once: this is where the instance begins.

@@ -27,6 +27,8 @@ mod read_index;
 pub mod registry;
 mod relocation;
 mod renewal;
+mod restart_votes;
+pub mod rollback;
 pub mod runtime;
 mod sharing;
 pub mod signs;

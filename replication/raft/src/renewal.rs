@@ -93,7 +93,16 @@ impl Group {
         replacing.stop().await?;
         self.view().rest();
         release();
-        let raft = group::start(self.identity(), self.parts(), self.quiet(), log, machine, true).await?;
+        let raft = group::start(
+            self.identity(),
+            self.parts(),
+            self.quiet(),
+            self.restart_votes(),
+            log,
+            machine,
+            true,
+        )
+        .await?;
         if !settles(&raft, before.current_leader).await {
             self.quiet().set(false);
         }

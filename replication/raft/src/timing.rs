@@ -56,6 +56,9 @@ impl GroupConfig {
             api_channel_size: Some(1_024),
             notification_channel_size: Some(1_024),
             state_machine_channel_size: Some(256),
+            // A follower that lost entries and does not notice, as one of an older version, gets them again. Without
+            // this its leader panics or stops replicating to it.
+            allow_log_reversion: Some(true),
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(stays_leader),
             // The metronome does what this would do: openraft would silence the beats of quiet groups.

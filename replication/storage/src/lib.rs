@@ -16,6 +16,7 @@ pub mod memory;
 mod queue;
 #[cfg(feature = "rocks")]
 pub mod rocks;
+mod trailer;
 pub mod writer;
 
 pub use disk::Disk;
@@ -24,4 +25,5 @@ pub use engine::{Engine, EngineError, EngineSnapshot, Family, Range, Value, Writ
 pub use memory::MemoryEngine;
 #[cfg(feature = "rocks")]
 pub use rocks::RocksEngine;
+pub use trailer::Trailer;
 pub use writer::{Durability, Writer, WriterHandle};

@@ -4,8 +4,8 @@
 //! for the next. Order within the FIFO is the order on disk, so a write that was not synced itself is durable
 //! as soon as a later synced one is. Only what is held back (`held.rs`) comes later than it was queued.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use meridian_model::GroupId;
@@ -16,6 +16,7 @@ use crate::ending::{Begun, Ending, Ends, Progress, Syncer};
 use crate::engine::{Engine, EngineError, EngineSnapshot, WriteSet};
 use crate::held::Held;
 use crate::queue::{Inlet, Outlet, queue};
+use crate::trailer::Trailer;
 
 /// Bytes that go into one engine write at the most, beyond its first set.
 pub(crate) const WRITE_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -69,9 +70,15 @@ pub struct WriterHandle {
     jobs: Inlet<Job>,
     progress: Arc<Progress>,
     failed: watch::Receiver<Option<EngineError>>,
+    trailer: Arc<OnceLock<Arc<dyn Trailer>>>,
 }
 
 impl WriterHandle {
+    /// From now on every synced write ends with the rows of `trailer`. Only the first call has an effect.
+    pub fn set_trailer(&self, trailer: Arc<dyn Trailer>) {
+        self.trailer.get_or_init(|| trailer);
+    }
+
     /// Queues a write; `done` is called once it is as durable as asked, from the writer's own thread.
     /// Never waits: whoever takes load in must look at [`WriterHandle::backlog_bytes`] first.
     pub fn submit(
@@ -184,6 +191,8 @@ struct Batch {
     /// Bytes that were queued for it.
     queued_bytes: usize,
     sync: bool,
+    /// It holds rows that were queued with [`Durability::Ahead`].
+    changes_log: bool,
     /// Whoever wants the engine frozen right behind this batch, which ends with it.
     frozen: Option<Frozen>,
 }
@@ -193,6 +202,19 @@ impl Batch {
         self.sets.push(set);
         self.done.extend(done);
     }
+
+    fn add_trailer(&mut self, trailer: &Arc<dyn Trailer>) {
+        self.sets.extend(Some(trailer.rows(self.changes_log)).filter(|rows| !rows.is_empty()));
+        if self.changes_log {
+            let trailer = Arc::clone(trailer);
+            let synced = move |result: Result<(), EngineError>| {
+                if result.is_ok() {
+                    trailer.log_synced();
+                }
+            };
+            self.done.insert(0, Box::new(synced));
+        }
+    }
 }
 
 /// The loop itself. The daemon gives it a thread, the simulator a task.
@@ -201,6 +223,7 @@ pub struct Writer {
     held: Held,
     ends: Ends,
     latency: Option<Duration>,
+    trailer: Arc<OnceLock<Arc<dyn Trailer>>>,
 }
 
 impl Writer {
@@ -209,9 +232,15 @@ impl Writer {
         let (inlet, outlet) = queue();
         let (failed, seen_failed) = watch::channel(None);
         let progress = Arc::<Progress>::default();
-        let handle = WriterHandle { jobs: inlet, progress: Arc::clone(&progress), failed: seen_failed };
+        let handle = WriterHandle {
+            jobs: inlet,
+            progress: Arc::clone(&progress),
+            failed: seen_failed,
+            trailer: Arc::default(),
+        };
+        let trailer = Arc::clone(&handle.trailer);
         let ends = Ends::new(Ending { engine, progress, failed });
-        (Writer { jobs: outlet, held: Held::default(), ends, latency: None }, handle)
+        (Writer { jobs: outlet, held: Held::default(), ends, latency: None, trailer }, handle)
     }
 
     /// Lets somebody else wait for the disk where much is to be written. Both need threads of their own.
@@ -240,7 +269,7 @@ impl Writer {
 
     /// Whether the engine goes on.
     async fn write(&mut self, batch: Batch) -> bool {
-        let Batch { sets, done, queued_bytes, sync, frozen } = batch;
+        let Batch { sets, done, queued_bytes, sync, frozen, .. } = batch;
         let mut result = Ok(());
         if !sets.is_empty() {
             if let Some(latency) = self.latency {
@@ -270,6 +299,9 @@ impl Writer {
             self.take(job, &mut batch);
         }
         self.held.joining(Instant::now()).into_iter().for_each(|changes| batch.add(changes));
+        if let Some(trailer) = self.trailer.get().filter(|_| batch.sync) {
+            batch.add_trailer(trailer);
+        }
         Some(batch)
     }
 
@@ -285,6 +317,7 @@ impl Writer {
                 if durability != Durability::Ahead {
                     self.held.all().for_each(|changes| batch.add(changes));
                 }
+                batch.changes_log |= durability == Durability::Ahead && !set.is_empty();
                 batch.sync |= durability != Durability::Ordered;
                 batch.add((set, done));
             }

@@ -47,6 +47,7 @@ pub(in crate::targets) fn seeds() -> Vec<Vec<u8>> {
         level_min: 1,
         level_max: 2,
         raft_address: "n1:2".into(),
+        ..Default::default()
     };
     let frame =
         pb::ExchangeRequest { hello: Some(hello), calls: calls.collect(), clock_ms: 9, ..Default::default() };

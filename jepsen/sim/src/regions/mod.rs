@@ -40,7 +40,8 @@ pub(crate) fn simulate(spec: &Spec, trace: Arc<Trace>) -> Result<Seen> {
     let scene = Scene::new(Plan::of(spec.seed, spec.regions as usize, spec.seconds * 1_000), trace);
     let plan = &scene.plan;
     let mut sim = world(plan.seed, plan.near_ms, plan.random_order);
-    let machine = |place| Machine::new(plan.site(place), Arc::clone(&scene.trace));
+    let machine =
+        |place| Machine::new(plan.site(place, spec.plant == Plant::LyingDisks), Arc::clone(&scene.trace));
     let machines: Vec<Arc<Machine>> = plan.nodes().map(machine).collect();
     let hosts = plan.hosts();
     for (machine, host) in machines.iter().zip(&hosts) {

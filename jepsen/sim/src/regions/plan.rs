@@ -120,7 +120,7 @@ impl Plan {
     }
 
     /// The machine at a place.
-    pub(super) fn site(&self, place: usize) -> Site {
+    pub(super) fn site(&self, place: usize, lies: bool) -> Site {
         let region = self.region_of(place);
         Site {
             cluster: self.cluster(region),
@@ -129,6 +129,7 @@ impl Plan {
             disk_us: self.disk_us[region],
             skew_ms: self.skew_ms[place],
             seed: format!("{}/{place}", self.seed),
+            lies,
         }
     }
 }

@@ -14,6 +14,7 @@ mod operators;
 mod process;
 mod readers;
 mod regions;
+mod rollback;
 mod serve;
 mod strangers;
 mod subscriptions;

@@ -24,6 +24,7 @@ use meridian_storage::{Disk, Engine, MemoryEngine, Writer};
 use tokio::runtime::Runtime;
 
 use crate::clock::{MovableClock, NodeClock};
+use crate::image::Image;
 use crate::patience::until;
 use crate::power::{Moment, Power};
 
@@ -325,6 +326,18 @@ impl Region {
         assert!(seat.running.is_none(), "stop the node first");
         seat.engine = Arc::default();
         seat.incarnation = Incarnation::from_u128(seat.incarnation.as_u128() + 100);
+    }
+
+    /// An image of a node's disk as it is now.
+    pub(crate) fn image(&self, node: u64) -> Image {
+        Image::of(self.disk(node), self.seats[&node].incarnation)
+    }
+
+    /// The node's disk is rolled back to an image.
+    pub(crate) fn put_back(&mut self, node: u64, image: &Image) {
+        let seat = self.seat_mut(node);
+        assert!(seat.running.is_none(), "stop the node first");
+        (seat.engine, seat.incarnation) = (image.to_disk(), image.incarnation);
     }
 
     /// The numbers of the nodes that run.

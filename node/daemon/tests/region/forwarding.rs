@@ -319,13 +319,15 @@ async fn a_client_that_accepts_redirects_is_told_the_leaders_address() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_batch_whose_leader_dies_is_indeterminate() {
     let (mut region, topic, mut sender) = led_by_one("dies").await;
+    let leader = region.group(1, &topic).expect("a replica");
+    let last = leader.positions().1;
     let held = [region.power(1), region.power(3)];
     held.iter().for_each(|power| power.hold());
     let publishing = {
         let (sender, address, batch) = (sender.clone(), region.address(2), sender.batch(1, BODY_BYTES));
         tokio::spawn(async move { sender.publish(&address, batch).await })
     };
-    until("the leader's disk has the batch before it", async || held[0].is_waiting().then_some(())).await;
+    until("the leader has appended the batch", async || (leader.positions().1 > last).then_some(())).await;
     region.kill(1).await;
     let failure = publishing.await.expect("no panic").expect_err("the leader is gone");
     assert_eq!(failure.reason(), ErrorReason::Indeterminate, "{failure:?}");

@@ -21,7 +21,7 @@ pub(crate) enum Moment {
     AfterInstalling(GroupId, u32),
     /// Writes are held from the one on that says "a snapshot is being installed".
     HoldInstalling(GroupId),
-    /// Writes are held from the first one on.
+    /// Every write is held but the first, in which `Node::start` records the run.
     HoldFromStart,
 }
 
@@ -64,7 +64,7 @@ impl Power {
     pub(crate) fn on(engine: Arc<MemoryEngine>, moment: Moment) -> Arc<Self> {
         let state = State {
             unplugged: false,
-            held: moment == Moment::HoldFromStart,
+            held: false,
             waiting: 0,
             log_reads_held: false,
             log_reads_waiting: 0,
@@ -172,6 +172,9 @@ impl Engine for Power {
         }
         if state.unplugged {
             return Err(EngineError::Closed);
+        }
+        if state.moment == Moment::HoldFromStart {
+            (state.moment, state.held) = (Moment::Never, true);
         }
         self.installs.lock().extend(installs_in(sets));
         if let Moment::AfterInstalling(group, writes) = state.moment {

@@ -285,13 +285,18 @@ async fn every_published_reason_is_produced_once() {
 /// The leader dies with a batch in its hands; then nobody is left to decide.
 async fn without_quorum(mut scene: Scene) -> Vec<(ErrorReason, &'static str, Failure)> {
     let sender = scene.sender("").await;
+    let groups = scene.region.registry(1).all();
+    let appended = || {
+        groups.iter().filter(|group| !group.id().is_control()).map(|group| group.positions().1).sum::<u64>()
+    };
+    let before = appended();
     let held = [1, 3].map(|node| scene.region.power(node));
     held.iter().for_each(|power| power.hold());
     let publishing = {
         let (address, request) = (scene.region.address(2), sender.request(sender.batch_at(0, 1, 8)));
         tokio::spawn(async move { publish(&address, request).await })
     };
-    until("the leader's disk has the batch before it", async || held[0].is_waiting().then_some(())).await;
+    until("the leader has appended the batch", async || (appended() > before).then_some(())).await;
     scene.region.kill(1).await;
     let unknown = publishing.await.expect("no panic").expect_err("the leader is gone");
     scene.region.kill(3).await;

@@ -26,6 +26,7 @@ use super::links::Links;
 use super::news::News;
 use super::snapshot_client;
 use crate::quiet::Quiet;
+use crate::restart_votes::RestartVotes;
 use crate::snapshot::SnapshotData;
 use crate::types::{LogId, ReplicaNode, TypeConfig, term_of};
 use crate::window::Window;
@@ -47,6 +48,7 @@ pub struct GroupNetwork {
     group: GroupId,
     quiet: Quiet,
     standing: Standing,
+    restart_votes: Arc<RestartVotes>,
 }
 
 /// Who votes in the group, once it runs.
@@ -54,8 +56,14 @@ pub(crate) type Standing = Arc<OnceLock<WatchReceiverOf<C, RaftMetrics<C>>>>;
 
 impl GroupNetwork {
     /// The network of `group`.
-    pub(crate) fn new(links: Arc<Links>, group: GroupId, quiet: Quiet, standing: Standing) -> Self {
-        Self { links, group, quiet, standing }
+    pub(crate) fn new(
+        links: Arc<Links>,
+        group: GroupId,
+        quiet: Quiet,
+        standing: Standing,
+        restart_votes: Arc<RestartVotes>,
+    ) -> Self {
+        Self { links, group, quiet, standing, restart_votes }
     }
 
     fn client(&self, target: u64, node: &ReplicaNode, kind: LaneKind) -> PeerClient {
@@ -66,6 +74,7 @@ impl GroupNetwork {
             group: self.group,
             quiet: self.quiet.clone(),
             standing: Arc::clone(&self.standing),
+            restart_votes: Arc::clone(&self.restart_votes),
             target,
             node: node.node,
             lane,
@@ -92,6 +101,7 @@ pub struct PeerClient {
     group: GroupId,
     quiet: Quiet,
     standing: Standing,
+    restart_votes: Arc<RestartVotes>,
     target: u64,
     node: NodeId,
     lane: Arc<Lane>,
@@ -148,10 +158,23 @@ impl PeerClient {
 
     async fn ask_vote(
         &self,
-        body: pb::call::Body,
+        rpc: VoteRequest<C>,
+        body: fn(pb::VoteCall) -> pb::call::Body,
         option: RPCOption,
     ) -> Result<VoteResponse<C>, RPCError<C>> {
-        let answer = self.urgent.call(self.call(body), option.hard_ttl()).await.map_err(unreachable)?;
+        let members =
+            self.standing.get().map(|metrics| Arc::clone(&metrics.borrow_watched().membership_config));
+        if !self.restart_votes.allows(&rpc, self.target, &members.unwrap_or_default()).await {
+            let why = std::io::Error::other(
+                "after a restart this replica leaves the election to one with a longer log",
+            );
+            return Err(RPCError::Unreachable(Unreachable::new(&why)));
+        }
+        let answer = self
+            .urgent
+            .call(self.call(body(Self::vote_call(&rpc))), option.hard_ttl())
+            .await
+            .map_err(unreachable)?;
         match answer.body {
             Some(pb::answer::Body::Vote(answer)) => Ok(VoteResponse {
                 vote: vote_from_wire(answer.vote).map_err(broken)?,
@@ -248,6 +271,8 @@ impl RaftNetworkV2<C> for PeerClient {
     where
         S: Stream<Item = AppendEntriesRequest<C>> + openraft::OptionalSend + Unpin + 'static,
     {
+        // Only a leader sends appends.
+        self.restart_votes.note_caught_up();
         let (links, node) = (Arc::clone(&self.links), self.node);
         let window = Window::new();
         let state = Some((self, input.fuse(), window, News::new()));
@@ -299,7 +324,7 @@ impl RaftNetworkV2<C> for PeerClient {
     }
 
     async fn vote(&mut self, rpc: VoteRequest<C>, option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
-        self.ask_vote(pb::call::Body::Vote(Self::vote_call(&rpc)), option).await
+        self.ask_vote(rpc, pb::call::Body::Vote, option).await
     }
 
     async fn pre_vote(
@@ -307,7 +332,7 @@ impl RaftNetworkV2<C> for PeerClient {
         rpc: VoteRequest<C>,
         option: RPCOption,
     ) -> Result<VoteResponse<C>, RPCError<C>> {
-        self.ask_vote(pb::call::Body::PreVote(Self::vote_call(&rpc)), option).await
+        self.ask_vote(rpc, pb::call::Body::PreVote, option).await
     }
 
     async fn full_snapshot(

@@ -13,16 +13,18 @@ use std::time::Duration;
 
 use meridian_model::NodeId;
 use meridian_model::limits::FRAME_BYTES_MAX;
-use meridian_proto::internal::{Answer, Call, ExchangeRequest, ExchangeResponse};
+use meridian_proto::internal::{Answer, Call, DiskGreeting, ExchangeRequest, ExchangeResponse};
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use super::DISK_GREETING_HEADER;
 use super::links::Links;
 use crate::clock_book::DiskState;
+use crate::rollback::DiskMark;
 
 /// Calls that may wait for their turn.
 const QUEUE_CALLS: usize = 4_096;
@@ -68,13 +70,22 @@ pub(super) struct Lane {
     node: NodeId,
     ids: AtomicU64,
     queue: mpsc::Sender<Pending>,
+    /// The stream has opened, or failed to, at least once.
+    attempted: watch::Receiver<bool>,
 }
 
 impl Lane {
     pub(super) fn spawn(links: &Arc<Links>, node: NodeId, kind: LaneKind) -> Arc<Lane> {
         let (queue, calls) = mpsc::channel(QUEUE_CALLS);
-        links.supervisor().spawn("peer stream", run(Arc::downgrade(links), node, kind, calls));
-        Arc::new(Lane { node, ids: AtomicU64::new(1), queue })
+        let (attempt, attempted) = watch::channel(false);
+        links.supervisor().spawn("peer stream", run(Arc::downgrade(links), node, kind, calls, attempt));
+        Arc::new(Lane { node, ids: AtomicU64::new(1), queue, attempted })
+    }
+
+    /// Waits until the stream has opened, or failed to, at least once.
+    pub(super) async fn attempted(&self) {
+        // A lane that has ended makes no further attempt.
+        let _ = self.attempted.clone().wait_for(|attempted| *attempted).await;
     }
 
     /// Queues a call. Its answer, or the news that none will come, arrives on the receiver; calls queued in
@@ -107,11 +118,17 @@ impl Lane {
 
 type Waiting = Arc<Mutex<BTreeMap<u64, oneshot::Sender<Result<Answer, NoAnswer>>>>>;
 
-async fn run(links: Weak<Links>, node: NodeId, kind: LaneKind, mut calls: mpsc::Receiver<Pending>) {
-    let mut tried = Instant::now();
+async fn run(
+    links: Weak<Links>,
+    node: NodeId,
+    kind: LaneKind,
+    mut calls: mpsc::Receiver<Pending>,
+    attempted: watch::Sender<bool>,
+) {
+    let mut tried: Option<Instant> = None;
     loop {
         // One that had lasted is missed at once, and tells whether its node is still there.
-        let pause = RETURN_EVERY.saturating_sub(tried.elapsed()).max(END_MAX);
+        let pause = tried.map_or(END_MAX, |at| RETURN_EVERY.saturating_sub(at.elapsed()).max(END_MAX));
         let first = match kind {
             LaneKind::Bulk => calls.recv().await.map(Some),
             LaneKind::Urgent => match tokio::time::timeout(pause, calls.recv()).await {
@@ -121,12 +138,14 @@ async fn run(links: Weak<Links>, node: NodeId, kind: LaneKind, mut calls: mpsc::
         };
         let Some(first) = first else { return };
         let Some(links) = links.upgrade() else { return };
-        tried = Instant::now();
-        let why = match open(&links, node).await {
-            Ok((frames, answers)) => {
+        tried = Some(Instant::now());
+        let opened = open(&links, node).await;
+        attempted.send_replace(true);
+        let why = match opened {
+            Ok(stream) => {
                 tracing::debug!(%node, ?kind, "lane open");
                 let pulse = (kind == LaneKind::Urgent).then_some(PULSE_EVERY);
-                exchange(&links, node, first, &mut calls, frames, answers, pulse).await
+                exchange(&links, node, first, &mut calls, stream, pulse).await
             }
             Err(why) => {
                 if let Some(first) = first {
@@ -147,7 +166,13 @@ fn refuse(pending: Pending, node: NodeId, why: &str) {
     let _ = pending.answer.send(Err(NoAnswer { node, why: why.to_string() }));
 }
 
-type Open = (mpsc::Sender<ExchangeRequest>, Streaming<ExchangeResponse>);
+/// A stream that has opened.
+struct Open {
+    frames: mpsc::Sender<ExchangeRequest>,
+    answers: Streaming<ExchangeResponse>,
+    /// The peer's disk, as it greeted.
+    disk: Option<DiskMark>,
+}
 
 async fn open(links: &Arc<Links>, node: NodeId) -> Result<Open, String> {
     let mut client = links.connect(node).map_err(|error| error.to_string())?;
@@ -156,7 +181,14 @@ async fn open(links: &Arc<Links>, node: NodeId) -> Result<Open, String> {
     frames.try_send(hello).map_err(|_| "the first frame does not fit".to_string())?;
     let opening = client.exchange(ReceiverStream::new(outgoing));
     match tokio::time::timeout(CONNECT_MAX, opening).await {
-        Ok(Ok(response)) => Ok((frames, response.into_inner())),
+        Ok(Ok(response)) => {
+            let header =
+                response.metadata().get_bin(DISK_GREETING_HEADER).and_then(|value| value.to_bytes().ok());
+            let greeted = header.and_then(|bytes| DiskGreeting::decode(bytes).ok());
+            let disk = links.rollback().check(node, greeted).map_err(|found| found.to_string())?;
+            links.signs().heard(node);
+            Ok(Open { frames, answers: response.into_inner(), disk })
+        }
         Ok(Err(status)) => {
             if is_refused(&status) {
                 links.signs().refused(node);
@@ -185,14 +217,13 @@ async fn exchange(
     node: NodeId,
     first: Option<Pending>,
     calls: &mut mpsc::Receiver<Pending>,
-    frames: mpsc::Sender<ExchangeRequest>,
-    answers: Streaming<ExchangeResponse>,
+    Open { frames, answers, disk }: Open,
     pulse: Option<Duration>,
 ) -> String {
     let waiting = Waiting::default();
     let why = tokio::select! {
         why = send(links, first, calls, frames, &waiting, pulse) => why,
-        why = receive(links, node, answers, &waiting) => why,
+        why = receive(links, node, disk, answers, &waiting) => why,
     };
     for (_, answer) in std::mem::take(&mut *waiting.lock()) {
         let _ = answer.send(Err(NoAnswer { node, why: why.clone() }));
@@ -209,7 +240,11 @@ async fn send(
     pulse: Option<Duration>,
 ) -> String {
     let mut next = first;
+    let mut intact = links.rollback().cleared().await;
     loop {
+        if let Err(found) = intact {
+            return found.to_string();
+        }
         let mut request = greeting(links);
         let mut bytes = next.take().map_or(0, |pending| add(&mut request, pending, waiting));
         while bytes < FRAME_BYTES_MAX {
@@ -225,6 +260,7 @@ async fn send(
             Ok(next) => next,
             Err(_) => None,
         };
+        intact = links.rollback().intact();
     }
 }
 
@@ -232,7 +268,8 @@ async fn send(
 fn greeting(links: &Links) -> ExchangeRequest {
     let (clock_ms, disk) = (links.clocks().now().0, links.clocks().own_disk());
     let (disk_full, disk_stalled) = (disk.full, disk.stalled);
-    ExchangeRequest { clock_ms, disk_full, disk_stalled, ..ExchangeRequest::default() }
+    let disk_writes = links.rollback().writes();
+    ExchangeRequest { clock_ms, disk_full, disk_stalled, disk_writes, ..ExchangeRequest::default() }
 }
 
 fn add(request: &mut ExchangeRequest, pending: Pending, waiting: &Waiting) -> usize {
@@ -245,6 +282,7 @@ fn add(request: &mut ExchangeRequest, pending: Pending, waiting: &Waiting) -> us
 async fn receive(
     links: &Arc<Links>,
     node: NodeId,
+    greeted: Option<DiskMark>,
     mut answers: Streaming<ExchangeResponse>,
     waiting: &Waiting,
 ) -> String {
@@ -258,6 +296,7 @@ async fn receive(
         };
         let disk = DiskState { full: response.disk_full, stalled: response.disk_stalled };
         links.heard(node, response.clock_ms, disk);
+        links.rollback().observe(node, greeted, response.disk_writes);
         for answer in response.answers {
             if let Some(waiter) = waiting.lock().remove(&answer.id) {
                 let _ = waiter.send(Ok(answer));

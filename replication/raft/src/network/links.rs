@@ -22,6 +22,7 @@ use super::lane::{Lane, LaneKind};
 use super::pace::Pace;
 use super::{Dial, PROTOCOL_VERSION};
 use crate::clock_book::{ClockBook, DiskState};
+use crate::rollback::RollbackDetector;
 use crate::signs::Signs;
 use crate::supervisor::Supervisor;
 
@@ -54,6 +55,7 @@ pub struct Links {
     pace: Pace,
     feature_level: RwLock<FeatureLevel>,
     supervisor: Supervisor,
+    rollback: RollbackDetector,
     lanes: Mutex<BTreeMap<(NodeId, LaneKind), Arc<Lane>>>,
     channels: Mutex<BTreeMap<NodeId, (String, Channel)>>,
 }
@@ -93,6 +95,7 @@ impl Links {
             pace,
             feature_level,
             supervisor,
+            rollback: RollbackDetector::default(),
             lanes,
             channels,
         })
@@ -152,6 +155,21 @@ impl Links {
         &self.signs
     }
 
+    /// Whether this node's disk was rolled back, as its peers reveal.
+    pub fn rollback(&self) -> &RollbackDetector {
+        &self.rollback
+    }
+
+    /// Opens the lane for heartbeats to every node with an address, and waits until each has opened or failed once.
+    /// Those that failed keep trying.
+    pub async fn greet_all(self: &Arc<Self>) {
+        let peers = self.addresses.nodes().into_iter().filter(|node| *node != self.own);
+        let lanes: Vec<_> = peers.map(|node| self.lane(node, LaneKind::Urgent)).collect();
+        for lane in lanes {
+            lane.attempted().await;
+        }
+    }
+
     /// A node said something: how its clock and its disk are, and that it lives.
     pub(super) fn heard(&self, node: NodeId, clock_ms: u64, disk: DiskState) {
         self.clocks.heard(node, clock_ms, disk);
@@ -183,6 +201,7 @@ impl Links {
             raft_address: self.addresses.get(self.own).unwrap_or_default(),
             level_min: LevelRange::SUPPORTED.min.0,
             level_max: LevelRange::SUPPORTED.max.0,
+            disk: self.rollback.greeting(node),
         }
     }
 

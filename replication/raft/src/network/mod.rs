@@ -26,5 +26,8 @@ pub use pace::Pace;
 pub use service::ExchangeStream;
 pub use service::{RaftService, Speaker};
 
+/// The response header of an exchange that holds a `DiskGreeting`.
+const DISK_GREETING_HEADER: &str = "meridian-disk-bin";
+
 /// The version of the protocol between nodes.
 pub const PROTOCOL_VERSION: u32 = 1;

@@ -15,17 +15,20 @@ use meridian_proto::internal as pb;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use pb::{answer, append_answer, call};
+use prost::Message;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::MetadataValue;
 use tonic::{Response, Status, Streaming};
 
 use super::address_book::AddressSource;
 use super::links::Links;
-use super::{PROTOCOL_VERSION, snapshot_service};
+use super::{DISK_GREETING_HEADER, PROTOCOL_VERSION, snapshot_service};
 use crate::clock_book::DiskState;
 use crate::group::Group;
 use crate::registry::Registry;
-use crate::types::{AppendRequest, LogId, TypeConfig, Vote};
+use crate::rollback::DiskMark;
+use crate::types::{AppendRequest, LogId, TypeConfig, Vote, term_of};
 use crate::window::Window;
 use crate::wire::{append_from_wire, position_from_wire, position_to_wire, vote_from_wire, vote_to_wire};
 
@@ -116,18 +119,26 @@ impl RaftService {
         self.links.admit_levels(LevelRange::from_wire(hello.level_min, hello.level_max))?;
         let from = NodeId(hello.from_node);
         self.links.addresses().offer(from, AddressSource::Announced, &hello.raft_address);
+        let checked = self.links.rollback().check(from, hello.disk);
+        let greeted = checked.map_err(|found| Status::failed_precondition(found.to_string()))?;
         self.links.heard(from, clock_ms, disk);
         let (answers, outgoing) = mpsc::channel(ANSWERS);
         let exchange =
             Exchange { service: self.clone(), from, answers, beats: Vec::new(), groups: BTreeMap::new() };
-        tokio::spawn(exchange.run(requests, hello.cluster_id));
-        let clocks = Arc::clone(self.links.clocks());
+        tokio::spawn(exchange.run(requests, hello.cluster_id, greeted));
+        let links = Arc::clone(&self.links);
         let frames = ReceiverStream::new(outgoing).ready_chunks(256).map(move |answers| {
-            let (clock_ms, disk) = (clocks.now().0, clocks.own_disk());
+            let (clock_ms, disk) = (links.clocks().now().0, links.clocks().own_disk());
             let (disk_full, disk_stalled) = (disk.full, disk.stalled);
-            Ok(pb::ExchangeResponse { answers, clock_ms, disk_full, disk_stalled })
+            let disk_writes = links.rollback().writes();
+            Ok(pb::ExchangeResponse { answers, clock_ms, disk_full, disk_stalled, disk_writes })
         });
-        Ok(Response::new(Box::pin(frames)))
+        let mut response = Response::new(Box::pin(frames) as ExchangeStream);
+        if let Some(greeting) = self.links.rollback().greeting(from) {
+            let header = MetadataValue::from_bytes(&greeting.encode_to_vec());
+            response.metadata_mut().insert_bin(DISK_GREETING_HEADER, header);
+        }
+        Ok(response)
     }
 
     /// Takes a snapshot in.
@@ -164,13 +175,26 @@ struct Exchange {
 type Queue = mpsc::Sender<(u64, AppendRequest)>;
 
 impl Exchange {
-    async fn run(mut self, mut requests: Streaming<pb::ExchangeRequest>, cluster_id: bytes::Bytes) {
+    async fn run(
+        mut self,
+        mut requests: Streaming<pb::ExchangeRequest>,
+        cluster_id: bytes::Bytes,
+        greeted: Option<DiskMark>,
+    ) {
         let _open = self.service.links.signs().opened(self.from);
+        if self.service.links.rollback().cleared().await.is_err() {
+            return;
+        }
         while let Ok(Some(request)) = requests.message().await {
             // This node may have had no cluster when the stream began, and have founded or joined another one since.
             if !self.service.links.addresses().admits(self.from, &cluster_id) {
                 return;
             }
+            if self.service.links.rollback().intact().is_err() {
+                return;
+            }
+            // The peer sends a frame after its hello only if this node's memory of its disk has passed its check.
+            self.service.links.rollback().observe(self.from, greeted, request.disk_writes);
             self.service.links.heard(self.from, request.clock_ms, disk_of(&request));
             // A pulse is answered with one, so that both ends know of each other.
             if request.calls.is_empty() && self.answers.send(pb::Answer::default()).await.is_err() {
@@ -264,8 +288,11 @@ impl Exchange {
         let answers = self.answers.clone();
         let candidate = ReplicaId(request.vote.leader_id.voted_for);
         tokio::spawn(async move {
+            let members = Arc::clone(&group.metrics().borrow_watched().membership_config);
+            let allowed = group.restart_votes().allows(&request, candidate.0, &members).await;
             let response = match pre {
                 true if group.keeps_its_leader(candidate) => Ok(kept(&group, request.vote).await),
+                _ if !allowed => Ok(refused(&group)),
                 true => group.raft().await.pre_vote(request).await,
                 false => group.raft().await.vote(request).await,
             };
@@ -305,8 +332,12 @@ async fn kept(group: &Group, vote: Vote) -> VoteResponse<TypeConfig> {
         // A replica that stops says nothing.
         let _ = group.raft().await.trigger().heartbeat().await;
     }
-    let own = group.metrics().borrow_watched().vote;
     tracing::debug!(group = %group.id(), %vote, "no vote: the group is quiet and its leader is there");
+    refused(group)
+}
+
+fn refused(group: &Group) -> VoteResponse<TypeConfig> {
+    let own = group.metrics().borrow_watched().vote;
     VoteResponse::new(own, None, false)
 }
 
@@ -349,8 +380,17 @@ async fn append_to(group: Weak<Group>, id: u64, request: AppendRequest) -> pb::A
 async fn append_now(group: &Group, id: u64, request: AppendRequest) -> pb::Answer {
     let prev = request.prev_log_id;
     let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+    // Once the leader has committed in its own term, its commit index covers every acknowledged entry.
+    let term = request.vote.leader_id().term;
+    let catches_up =
+        request.leader_commit.is_some_and(|commit| term_of(&commit) == term && last >= Some(commit));
     let result = match group.raft().await.append_entries(request).await {
-        Ok(AppendEntriesResponse::Success) => matched(group, last),
+        Ok(AppendEntriesResponse::Success) => {
+            if catches_up {
+                group.restart_votes().note_caught_up();
+            }
+            matched(group, last)
+        }
         Ok(AppendEntriesResponse::PartialSuccess(through)) => matched(group, through),
         Ok(AppendEntriesResponse::Conflict) => {
             append_answer::Result::Conflict(pb::AppendConflict { at: prev.as_ref().map(position_to_wire) })

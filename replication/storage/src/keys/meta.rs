@@ -29,6 +29,12 @@ pub enum Fact {
     Fence = 9,
     /// Of the control group: the cluster that this node joined, or the plan by which it founded one.
     Origin = 16,
+    /// Of the control group: how many starts and synced writes of log entries or votes this disk has had.
+    DiskWrites = 20,
+    /// Of the control group: the latest runs of the node on this disk.
+    DiskRuns = 21,
+    /// Of the control group: how far the disks of the other nodes have got.
+    PeerDisks = 22,
 }
 
 /// The key of one fact.
