@@ -333,7 +333,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.read(start, end, FRAME_BYTES_MAX).await
+        let read = self.read(start, end, FRAME_BYTES_MAX).await;
+        // openraft does not hold a purge back for a replication stream that it has given up, as after a follower's log
+        // went backwards. An error would stop the replica; without entries the stream sends a heartbeat and ends.
+        let purged = || self.0.tail.lock().purged.is_some_and(|purged| purged.index >= start);
+        match read {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && purged() => Ok(Vec::new()),
+            read => read,
+        }
     }
 
     /// The last entry of each leader, in one visit to the disk: a start asks for it in every group, when all that was

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 
 use crate::group::{self, Group};
@@ -93,6 +94,8 @@ impl Group {
         replacing.stop().await?;
         self.view().rest();
         release();
+        // A leader that was restarted still has its vote on disk, but may have lost entries that it had sent.
+        let leads = before.state == ServerState::Leader;
         let raft = group::start(
             self.identity(),
             self.parts(),
@@ -100,7 +103,7 @@ impl Group {
             self.restart_votes(),
             log,
             machine,
-            true,
+            leads,
         )
         .await?;
         if !settles(&raft, before.current_leader).await {

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use meridian_model::{GroupId, LogId};
 use meridian_raft::log_store::{LogStore, TailBudget};
 use meridian_raft::machine_store::MachineStore;
-use meridian_raft::types::TypeConfig;
+use meridian_raft::types::{Entry, Payload, TypeConfig, log_id};
 use meridian_storage::rocks::RocksOptions;
 use meridian_storage::{Disk, Engine, MemoryEngine, RocksEngine, Writer};
 use openraft::StorageError;
+use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 use openraft::testing::log::{StoreBuilder, Suite};
 
 const GROUP: GroupId = GroupId(7);
@@ -51,4 +52,15 @@ async fn the_simulated_engine_passes_the_suite() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rocksdb_passes_the_suite() {
     Suite::test_all(OnRocks).await.expect("the suite passes");
+}
+
+#[tokio::test]
+async fn replication_read_of_purged_entries_is_empty_and_no_error() {
+    let (mut log, _machine) = stores(Disk::inline(Arc::new(MemoryEngine::default()))).await;
+    // More than stays in memory.
+    let entries = (0..1_000).map(|index| Entry { log_id: log_id(1, index), payload: Payload::Blank });
+    log.blocking_append(entries).await.expect("appends");
+    log.purge(log_id(1, 10)).await.expect("purges");
+    assert!(log.limited_get_log_entries(5, 20).await.expect("no error").is_empty());
+    assert_eq!(log.limited_get_log_entries(11, 20).await.expect("reads").len(), 9);
 }

@@ -185,3 +185,20 @@ async fn the_leader_of_a_quiet_group_that_is_left_alone_says_so() {
     let refused = tokio::time::timeout(crate::producer::HANG, published).await.expect("it answers");
     assert!(refused.is_err_and(|failure| failure.retryable), "there is no quorum");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn renewal_does_not_restore_a_leader_that_was_restarted() {
+    let mut region = Region::start().await;
+    let topic = region.topic("restarted").await;
+    region.make_leader(1, &topic).await;
+    until("the group is quiesced", async || region.group(1, &topic).filter(|group| group.is_quiet())).await;
+    for node in NODES {
+        region.kill(node).await;
+    }
+    region.start_node(1).await;
+    let group = until("the replica is open", async || region.group(1, &topic)).await;
+    until("it is renewed", async || group.renew_at_work().await.expect("runs").then_some(())).await;
+    // An instance publishes its metrics before it answers its first question.
+    assert!(!group.is_pristine().await);
+    assert!(!group.is_leader(), "nobody has elected it since its restart");
+}

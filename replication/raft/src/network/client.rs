@@ -126,7 +126,7 @@ impl PeerClient {
         self.call(pb::call::Body::Append(pb::AppendCall {
             vote: Some(vote_to_wire(&request.vote)),
             prev: request.prev_log_id.as_ref().map(position_to_wire),
-            commit: request.leader_commit.as_ref().map(position_to_wire),
+            commit: commit_of(request).as_ref().map(position_to_wire),
             quiet: self.quiet.is_set() && request.entries.is_empty(),
             entries: entries.collect(),
         }))
@@ -184,6 +184,12 @@ impl PeerClient {
             other => Err(unexpected(other)),
         }
     }
+}
+
+/// The commit position to send. openraft can pair a request of an earlier term with the commit of this replica's next
+/// leadership, and the follower would then apply entries that have been overwritten since.
+fn commit_of(request: &AppendEntriesRequest<C>) -> Option<LogId> {
+    request.leader_commit.filter(|commit| term_of(commit) <= request.vote.leader_id().term)
 }
 
 fn unreachable(error: NoAnswer) -> RPCError<C> {
@@ -383,5 +389,20 @@ where
     match full || input.is_done() {
         true => std::future::pending().await,
         false => input.next().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Vote, log_id};
+
+    #[test]
+    fn commit_of_a_later_term_is_not_sent() {
+        let sent = |term| {
+            let (vote, leader_commit) = (Vote::new_committed(5, 1), Some(log_id(term, 9)));
+            commit_of(&AppendEntriesRequest { vote, prev_log_id: None, leader_commit, entries: Vec::new() })
+        };
+        assert_eq!([4, 5, 6].map(sent), [Some(log_id(4, 9)), Some(log_id(5, 9)), None]);
     }
 }
