@@ -5,13 +5,24 @@ use std::fs;
 use std::path::Path;
 
 use meridian_storage::engine::EngineError;
-use meridian_storage::journal::{Contents, Journal, JournalOptions, PLACE_BYTES, Place, Position};
+use meridian_storage::journal::{
+    Contents, Journal, JournalOptions, PLACE_BYTES, Place, Position, Salt, Salting,
+};
 
 use super::{Met, room};
 use crate::{heal, memory};
 
-const OPTIONS: JournalOptions =
-    JournalOptions { file_bytes: 1024 * 1024, page_cache_bytes: 0, open_files_max: 128, sync: true };
+const OPTIONS: JournalOptions = JournalOptions {
+    file_bytes: 1024 * 1024,
+    page_cache_bytes: 0,
+    open_files_max: 128,
+    sync: true,
+    salting: None,
+};
+/// Its checksum seed is zero, so that the same repair sets salted and unsalted heads right.
+const SALTING: Salting = Salting { first_file: 1, salt: Salt(*b"fuzzsalt\0\0\0\0") };
+/// In a head: 1, or 2 if it is salted.
+const VERSION_AT: usize = 3;
 const FILE: &str = "0000000000000001.journal";
 const WITNESS: &str = "witness";
 const WITNESS_BYTES: usize = 32;
@@ -31,15 +42,16 @@ fn assert_one_spelling(bytes: &[u8]) {
     for row in (0..=PLACE_BYTES + 1).map(|length| &bytes[..length]) {
         assert!(Place::decode(row).is_none_or(|place| place.encode() == row));
         assert!(Position::decode(row).is_none_or(|position| position.encode() == row));
+        assert!(Salting::decode(row).is_none_or(|salting| salting.encode() == row));
     }
 }
 
 fn recover(witness: &[u8], file: &[u8]) -> Met {
-    let folder = folder();
+    let (folder, salted) = (folder(), file.get(VERSION_AT) == Some(&2));
     fs::write(folder.path().join(WITNESS), witness).expect("writes");
     fs::write(folder.path().join(FILE), file).expect("writes");
     let (mut journal, rows) =
-        match memory::within(room(file, 16), || open(folder.path(), Position::default())) {
+        match memory::within(room(file, 16), || open(folder.path(), salted, Position::default())) {
             Ok(opened) => opened,
             Err(EngineError::Corruption(_)) => return Met::Refused,
             Err(other) => panic!("the disk is sound: {other}"),
@@ -51,7 +63,7 @@ fn recover(witness: &[u8], file: &[u8]) -> Met {
     let stored = journal.position(0);
     write(&mut journal, &[&LARGE], b"later");
     drop(journal);
-    let (_, rows) = open(folder.path(), stored).expect("what opened once opens again");
+    let (_, rows) = open(folder.path(), salted, stored).expect("what opened once opens again");
     assert_eq!(rows, [b"later"], "it goes on behind what it found");
     Met::Understood
 }
@@ -62,9 +74,10 @@ fn folder() -> tempfile::TempDir {
 }
 
 /// The journal, and the rows that it applied again.
-fn open(folder: &Path, stored: Position) -> Result<(Journal, Vec<Vec<u8>>), EngineError> {
+fn open(folder: &Path, salted: bool, stored: Position) -> Result<(Journal, Vec<Vec<u8>>), EngineError> {
     let mut applied = Vec::new();
-    let journal = Journal::open(folder, OPTIONS, stored, Vec::new(), |rows| {
+    let options = JournalOptions { salting: salted.then_some(SALTING), ..OPTIONS };
+    let journal = Journal::open(folder, options, stored, Vec::new(), |rows| {
         applied.push(rows.to_vec());
         Ok(())
     })?;
@@ -80,11 +93,11 @@ fn write(journal: &mut Journal, values: &[&[u8]], rows: &[u8]) {
     journal.syncing().sync().expect("syncs");
 }
 
-/// One record and two, with and without values.
+/// One record and two, with and without values, unsalted and salted.
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let seed = |records: &[&[&[u8]]]| {
+    let seed = |salted: bool, records: &[&[&[u8]]]| {
         let folder = folder();
-        let (mut journal, _) = open(folder.path(), Position::default()).expect("opens");
+        let (mut journal, _) = open(folder.path(), salted, Position::default()).expect("opens");
         records.iter().for_each(|values| write(&mut journal, values, b"rows"));
         journal.close().expect("closes");
         let mut seed =
@@ -93,5 +106,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         seed.truncate(seed.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
         seed
     };
-    vec![seed(&[&[]]), seed(&[&[b"one", b"another"]]), seed(&[&[b"one"], &[]])]
+    let seeds = |salted| {
+        [seed(salted, &[&[]]), seed(salted, &[&[b"one", b"another"]]), seed(salted, &[&[b"one"], &[]])]
+    };
+    [false, true].into_iter().flat_map(seeds).collect()
 }

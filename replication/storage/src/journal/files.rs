@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -14,6 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use super::is_unreadable;
 use super::page_cache::Cached;
 use super::record::Place;
+use super::salt::{Salt, Salting};
 use crate::engine::EngineError;
 
 const EXTENSION: &str = "journal";
@@ -44,10 +45,12 @@ impl Spares {
         Ok(())
     }
 
-    /// Makes one of them the file at `path`: the latest that is not tainted, which may still have pages in memory.
-    fn reuse(&self, path: &Path) -> bool {
+    /// Makes one of them the file at `path`: the latest, which may still have pages in memory. Only a `salted` file can
+    /// take the place of a tainted one.
+    fn reuse(&self, path: &Path, salted: bool) -> bool {
         let mut spares = self.0.lock();
-        let spare = spares.iter().rposition(|spare| !spare.tainted).and_then(|nth| spares.remove(nth));
+        let spare =
+            spares.iter().rposition(|spare| salted || !spare.tainted).and_then(|nth| spares.remove(nth));
         drop(spares);
         spare.is_some_and(|spare| std::fs::rename(spare.path, path).is_ok())
     }
@@ -57,7 +60,7 @@ impl Spares {
 struct Stored {
     path: PathBuf,
     goes: AtomicBool,
-    /// A message in it may pass for a record of the file that overwrites it. Assumed of files that an earlier run wrote.
+    /// A message in it may pass for a record of an unsalted file that overwrites it. Assumed of files that an earlier run wrote.
     tainted: AtomicBool,
     spares: Arc<Spares>,
 }
@@ -93,6 +96,7 @@ pub struct Files {
     open: Mutex<VecDeque<(u64, Arc<File>)>>,
     open_max: usize,
     cached: Mutex<Cached>,
+    salting: OnceLock<Salting>,
 }
 
 impl Files {
@@ -109,20 +113,24 @@ impl Files {
             }
         }
         let (open, cached) = (Mutex::default(), Mutex::new(Cached::new(page_cache_bytes)));
-        Ok(Files {
-            folder: folder.to_path_buf(),
-            known: RwLock::new(Arc::new(known)),
-            spares,
-            open,
-            open_max,
-            cached,
-        })
+        let (folder, known) = (folder.to_path_buf(), RwLock::new(Arc::new(known)));
+        Ok(Files { folder, known, spares, open, open_max, cached, salting: OnceLock::new() })
+    }
+
+    /// Sets which files are salted, unless that is set already.
+    pub(super) fn set_salting(&self, salting: Salting) {
+        self.salting.get_or_init(|| salting);
+    }
+
+    /// The salt of the records in a file.
+    pub(super) fn salt_of(&self, number: u64) -> Option<Salt> {
+        self.salting.get().filter(|salting| number >= salting.first_file).map(|salting| salting.salt)
     }
 
     /// Makes the file of this number, and makes its name last. It may hold something of another one.
     pub(super) fn create(&self, number: u64) -> io::Result<File> {
         let path = path_of(&self.folder, number);
-        let reused = self.spares.reuse(&path);
+        let reused = self.spares.reuse(&path, self.salt_of(number).is_some());
         let file = File::options().create_new(!reused).read(true).write(true).open(&path)?;
         File::open(&self.folder)?.sync_all()?;
         let stored = Stored::new(path, false, &self.spares);

@@ -15,6 +15,7 @@ mod living;
 mod page_cache;
 mod record;
 mod recovery;
+mod salt;
 mod syncing;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ pub use contents::Contents;
 pub use files::{Files, View};
 pub use living::Living;
 pub use record::{ELSEWHERE, KEY_BYTES, PLACE_BYTES, Place};
+pub use salt::{Salt, Salting};
 
 pub(crate) use witness::Witness;
 
@@ -60,6 +62,8 @@ pub struct JournalOptions {
     pub open_files_max: usize,
     /// Whether anything is synced. Only tests that must see data lost say no.
     pub sync: bool,
+    /// What [`Journal::start_salting`] had stored, if it was ever called.
+    pub salting: Option<Salting>,
 }
 
 /// How much of the journal is in the tables. They say so themselves, with every write.
@@ -243,11 +247,12 @@ impl Journal {
             rows_bytes: u32::try_from(rows.len()).map_err(too_large)?,
             rows_crc: crc32c::crc32c(rows),
         };
-        let front = head.encode(&draft.items);
+        let salt = self.files.salt_of(self.number);
+        let front = head.encode(&draft.items, salt);
         let padding = head.record_bytes() - head.rows_at() - rows.len() as u64;
         let parts = [&front[..]].into_iter().chain(draft.values).chain([rows, &ZEROS[..padding as usize]]);
         let mut parts: Vec<IoSlice<'_>> = parts.filter(|part| !part.is_empty()).map(IoSlice::new).collect();
-        if record::imitates_head(parts.iter().map(|part| &**part)) {
+        if salt.is_none() && record::imitates_head(parts.iter().map(|part| &**part)) {
             self.files.taint(self.number);
         }
         write_all(&self.file, self.at, &mut parts).map_err(io_error)?;
@@ -285,6 +290,26 @@ impl Journal {
         self.syncing.bear_witness()?;
         self.files.share(to, self.number).map_err(io_error)?;
         Witness::open(&to.join(WITNESS))?.initialize(self.syncing.witnessed())
+    }
+
+    /// Begins a new file, from which on records are salted. `store` must make its argument durable, and it must be among the
+    /// options of every later [`Journal::open`]. Does nothing if records are salted already.
+    ///
+    /// A crash at any point is harmless: no salted file exists before `store` has returned, and afterwards no unsalted file
+    /// is begun. After an error nothing can be written any more, because nobody knows what was stored.
+    pub fn start_salting(
+        &mut self,
+        salt: Salt,
+        store: impl FnOnce(Salting) -> Result<(), EngineError>,
+    ) -> Result<(), EngineError> {
+        self.syncing.usable()?;
+        if self.files.salt_of(self.number).is_some() {
+            return Ok(());
+        }
+        let salting = Salting { first_file: self.number + 1, salt };
+        self.syncing.final_if_failed(store(salting))?;
+        self.files.set_salting(salting);
+        self.next_file()
     }
 
     /// Completes the current file and begins another one.
@@ -325,6 +350,9 @@ fn find(folder: &Path, options: JournalOptions, stored: Position) -> Result<(Fil
     crate::directory::create(folder).map_err(io_error)?;
     let files = Files::find(folder, options.page_cache_bytes, options.open_files_max)
         .map_err(|error| read_error(folder.display(), &error))?;
+    if let Some(salting) = options.salting {
+        files.set_salting(salting);
+    }
     // A file is removed only when a later one exists.
     if files.numbers().last().copied().unwrap_or(0) < stored.file {
         return Err(gone(&files::path_of(folder, stored.file)));

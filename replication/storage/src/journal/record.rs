@@ -4,7 +4,7 @@
 //!
 //! | bytes | field |
 //! |---|---|
-//! | 4 | `MJ`, 0, version 1 |
+//! | 4 | `MJ`, 0, version: 1, or 2 if it is salted |
 //! | 4 | CRC32C of everything from here through the last item |
 //! | 8 | the file, so that nothing that lay there before is taken for a record |
 //! | 8 | sequence: records count from 1, over all files |
@@ -17,6 +17,11 @@
 //! | | zeros up to the next block |
 //!
 //! Numbers are little-endian. What the rows are is for whoever writes them to know.
+//!
+//! In version 2 (data directory format 3) the file is XORed with the first 8 bytes of the [`Salt`], and the CRC of the head
+//! continues from the value of its last 4.
+
+use super::salt::Salt;
 
 /// Records begin at multiples of this.
 pub(crate) const BLOCK_BYTES: u64 = 4096;
@@ -28,6 +33,7 @@ pub(crate) const ITEM_BYTES: usize = 24;
 pub const KEY_BYTES: usize = 16;
 
 const MAGIC: [u8; 4] = *b"MJ\0\x01";
+const SALTED_MAGIC: [u8; 4] = *b"MJ\0\x02";
 /// The CRC covers what stands behind itself.
 const COVERED_FROM: usize = 8;
 
@@ -65,26 +71,26 @@ impl Head {
     }
 
     /// Head and items as they are written.
-    pub(crate) fn encode(&self, items: &[u8]) -> Vec<u8> {
+    pub(crate) fn encode(&self, items: &[u8], salt: Option<Salt>) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEAD_BYTES + items.len());
-        out.extend_from_slice(&MAGIC);
+        out.extend_from_slice(&magic(salt));
         out.extend_from_slice(&[0; 4]);
-        for number in [self.file, self.sequence, self.synced] {
+        for number in [self.file ^ salt.map_or(0, Salt::file_mask), self.sequence, self.synced] {
             out.extend_from_slice(&number.to_le_bytes());
         }
         for number in [self.values, self.values_bytes, self.rows_bytes, self.rows_crc] {
             out.extend_from_slice(&number.to_le_bytes());
         }
         out.extend_from_slice(items);
-        let crc = crc32c::crc32c(&out[COVERED_FROM..]);
+        let crc = checksum(&out, salt);
         out[4..COVERED_FROM].copy_from_slice(&crc.to_le_bytes());
         out
     }
 
     /// The fields, not yet checked: the items are needed for that, and this says how many there are.
-    pub(crate) fn peek(bytes: &[u8; HEAD_BYTES]) -> Option<Head> {
-        (bytes[..4] == MAGIC).then(|| Head {
-            file: u64_at(bytes, 8),
+    pub(crate) fn peek(bytes: &[u8; HEAD_BYTES], salt: Option<Salt>) -> Option<Head> {
+        (bytes[..4] == magic(salt)).then(|| Head {
+            file: u64_at(bytes, 8) ^ salt.map_or(0, Salt::file_mask),
             sequence: u64_at(bytes, 16),
             synced: u64_at(bytes, 24),
             values: u32_at(bytes, 32),
@@ -95,12 +101,20 @@ impl Head {
     }
 
     /// Whether head and items, as they were read, are what was written.
-    pub(crate) fn holds(front: &[u8]) -> bool {
-        front.len() >= HEAD_BYTES && crc32c::crc32c(&front[COVERED_FROM..]) == u32_at(front, 4)
+    pub(crate) fn holds(front: &[u8], salt: Option<Salt>) -> bool {
+        front.len() >= HEAD_BYTES && checksum(front, salt) == u32_at(front, 4)
     }
 }
 
-/// Whether a block other than the first of the record made of `parts` may begin like a head.
+fn magic(salt: Option<Salt>) -> [u8; 4] {
+    if salt.is_some() { SALTED_MAGIC } else { MAGIC }
+}
+
+fn checksum(front: &[u8], salt: Option<Salt>) -> u32 {
+    crc32c::crc32c_append(salt.map_or(0, Salt::checksum_seed), &front[COVERED_FROM..])
+}
+
+/// Whether a block other than the first of the record made of `parts` may begin like an unsalted head.
 pub(crate) fn imitates_head<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> bool {
     // From the beginning of the part at hand.
     let mut next_block = BLOCK_BYTES as usize;
@@ -199,6 +213,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn salted_head_has_fixed_bytes_and_needs_its_salt() {
+        let salt = Salt([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
+        let head =
+            Head { file: 3, sequence: 9, synced: 8, values: 0, values_bytes: 0, rows_bytes: 5, rows_crc: 2 };
+        let (plain, salted) = (head.encode(&[], None), head.encode(&[], Some(salt)));
+        assert_eq!((&plain[..4], &salted[..4]), (&b"MJ\0\x01"[..], &b"MJ\0\x02"[..]));
+        assert_eq!(u32_at(&plain, 4), crc32c::crc32c(&plain[8..]));
+        assert_eq!(u32_at(&salted, 4), crc32c::crc32c_append(0x0c0b_0a09, &salted[8..]));
+        assert_eq!((&salted[8..16], &salted[16..]), (&[2, 2, 3, 4, 5, 6, 7, 8][..], &plain[16..]));
+        assert!(!Head::holds(&salted, None) && !Head::holds(&salted, Some(Salt([1; 12]))));
+    }
+
+    #[test]
     fn imitated_head_is_found_at_block_starts_however_the_record_is_split() {
         for (at, found) in [(0, false), (4_095, false), (4_096, true), (4_097, false), (8_192, true)] {
             let mut record = vec![1; 9_000];
@@ -213,20 +240,21 @@ mod tests {
         #[test]
         fn one_flipped_bit_in_front_is_always_found(
             sequence: u64, keys in prop::collection::vec(any::<[u8; 16]>(), 0..5),
-            at in any::<prop::sample::Index>(), bit in 0u8..8,
+            at in any::<prop::sample::Index>(), bit in 0u8..8, salt: Option<[u8; 12]>,
         ) {
+            let salt = salt.map(Salt);
             let mut items = Vec::new();
             keys.iter().for_each(|key| Item { key: *key, bytes: 7, crc: 9 }.encode(&mut items));
             let values = keys.len() as u32;
             let head = Head { file: 3, sequence, synced: 1, values, values_bytes: 7 * values, rows_bytes: 5, rows_crc: 2 };
-            let mut front = head.encode(&items);
-            prop_assert_eq!(Head::peek(front.first_chunk().expect("a head")), Some(head));
-            prop_assert!(Head::holds(&front));
+            let mut front = head.encode(&items, salt);
+            prop_assert_eq!(Head::peek(front.first_chunk().expect("a head"), salt), Some(head));
+            prop_assert!(Head::holds(&front, salt));
             let back: Vec<_> = Item::decode_all(&front[HEAD_BYTES..]).map(|item| item.key).collect();
             prop_assert_eq!(back, keys);
             let at = at.index(front.len());
             front[at] ^= 1 << bit;
-            let seen = Head::peek(front.first_chunk().expect("a head")).is_some() && Head::holds(&front);
+            let seen = Head::peek(front.first_chunk().expect("a head"), salt).is_some() && Head::holds(&front, salt);
             prop_assert!(!seen, "byte {}", at);
         }
 
@@ -239,7 +267,7 @@ mod tests {
         #[test]
         fn any_bytes_decode_without_panic(row in prop::collection::vec(any::<u8>(), 0..60)) {
             prop_assert!(Place::decode(&row).is_none_or(|_| row.len() == PLACE_BYTES));
-            let _ = Head::holds(&row);
+            let _ = Head::holds(&row, None);
         }
     }
 }

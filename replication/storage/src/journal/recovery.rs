@@ -12,6 +12,7 @@ use std::sync::Arc;
 use super::files::{Files, View};
 use super::living::Living;
 use super::record::{BLOCK_BYTES, HEAD_BYTES, Head, Item};
+use super::salt::Salt;
 use super::{Position, io_error, page_cache, read_error};
 use crate::engine::EngineError;
 
@@ -19,6 +20,7 @@ use crate::engine::EngineError;
 pub(super) struct Reading {
     file: Arc<File>,
     number: u64,
+    salt: Option<Salt>,
     pub(super) bytes: u64,
 }
 
@@ -42,17 +44,18 @@ impl Reading {
     pub(super) fn open(files: &Files, view: &View, number: u64) -> io::Result<Reading> {
         let file = files.open(view, number)?;
         let bytes = file.metadata()?.len();
-        Ok(Reading { file, number, bytes })
+        Ok(Reading { file, number, salt: files.salt_of(number), bytes })
     }
 
     /// The record that begins at `at`, if one does.
     pub(super) fn record(&self, at: u64) -> Result<Option<Record>, EngineError> {
-        let head = self.part(at, HEAD_BYTES)?.and_then(|front| Head::peek(front.first_chunk()?));
+        let head = self.part(at, HEAD_BYTES)?.and_then(|front| Head::peek(front.first_chunk()?, self.salt));
         let Some(head) = head.filter(|head| head.file == self.number && at + head.rows_at() <= self.bytes)
         else {
             return Ok(None);
         };
-        let front = self.part(at, HEAD_BYTES + head.items_bytes())?.filter(|front| Head::holds(front));
+        let front =
+            self.part(at, HEAD_BYTES + head.items_bytes())?.filter(|front| Head::holds(front, self.salt));
         Ok(front.map(|front| Record { head, items: Item::decode_all(&front[HEAD_BYTES..]).collect() }))
     }
 
@@ -220,7 +223,7 @@ mod tests {
     fn unreadable_block_is_corruption_and_not_the_end() {
         // Reads of the unmapped first page of a process fail with EIO.
         let file = Arc::new(File::open("/proc/self/mem").expect("opens"));
-        let reading = Reading { file, number: 1, bytes: BLOCK_BYTES };
+        let reading = Reading { file, number: 1, salt: None, bytes: BLOCK_BYTES };
         assert!(matches!(reading.record(0), Err(EngineError::Corruption(_))));
     }
 }

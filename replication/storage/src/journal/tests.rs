@@ -7,8 +7,13 @@ use proptest::prelude::*;
 
 use super::*;
 
-const SMALL: JournalOptions =
-    JournalOptions { file_bytes: 64 * 1024, page_cache_bytes: 0, open_files_max: 128, sync: true };
+const SMALL: JournalOptions = JournalOptions {
+    file_bytes: 64 * 1024,
+    page_cache_bytes: 0,
+    open_files_max: 128,
+    sync: true,
+    salting: None,
+};
 
 /// Rows are what was written, as text; values follow from their number.
 struct Store {

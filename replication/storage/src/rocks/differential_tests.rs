@@ -31,6 +31,7 @@ enum Maintenance {
     CompleteJournalFile,
     MoveValues,
     RemoveDeadFiles,
+    RaiseFormat,
 }
 
 /// A write with its value described, so that a failing case prints briefly.
@@ -93,8 +94,16 @@ fn change() -> impl Strategy<Value = Change> {
 }
 
 fn maintenance() -> impl Strategy<Value = Maintenance> {
-    use Maintenance::{Compact, CompleteJournalFile, Flush, MoveValues, RemoveDeadFiles};
-    prop::sample::select(vec![Flush, Compact, Compact, CompleteJournalFile, MoveValues, RemoveDeadFiles])
+    use Maintenance::{Compact, CompleteJournalFile, Flush, MoveValues, RaiseFormat, RemoveDeadFiles};
+    prop::sample::select(vec![
+        Flush,
+        Compact,
+        Compact,
+        CompleteJournalFile,
+        MoveValues,
+        RemoveDeadFiles,
+        RaiseFormat,
+    ])
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
@@ -189,6 +198,7 @@ impl Engines {
                     chores::empty(store, oldest, &stop).expect("moves");
                 }
             }
+            Maintenance::RaiseFormat => self.rocks.raise_format(FeatureLevel::LATEST).expect("raises"),
             Maintenance::RemoveDeadFiles => chores::work(store, &stop).expect("removes"),
         }
     }

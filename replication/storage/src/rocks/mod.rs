@@ -17,6 +17,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use meridian_model::feature::{Feature, FeatureLevel};
 
 use crate::engine::{Engine, EngineError, EngineSnapshot, Family, KeyValue, Range, WriteSet};
 use chores::Chores;
@@ -117,6 +118,13 @@ impl Engine for RocksEngine {
 
     fn keep_aside(&self, folder: &Path) -> Result<(), EngineError> {
         self.store.keep_aside(&self.folder, folder)
+    }
+
+    fn raise_format(&self, level: FeatureLevel) -> Result<(), EngineError> {
+        match level.allows(Feature::SaltedJournal) {
+            true => self.store.start_salting(),
+            false => Ok(()),
+        }
     }
 
     fn disk_bytes(&self) -> u64 {

@@ -50,6 +50,7 @@ impl RocksOptions {
             page_cache_bytes: self.page_cache_bytes as u64,
             open_files_max: self.open_journal_files_max,
             sync: !self.unsafe_no_sync,
+            salting: None,
         }
     }
 

@@ -107,3 +107,35 @@ fn entry_dropped_behind_the_purge_point_is_recovered_from_the_journal() {
     assert_eq!(term_of_dropped_entry(&[(1, 1), (1, 2), (2, 2), (2, 3)]), Some(2), "not the truncated one");
     assert_eq!(term_of_dropped_entry(&[(1, 1), (1, 2), (3, 3)]), None, "it may have been truncated");
 }
+
+/// The version and the file field of the first record in each journal file that has one.
+fn first_heads(directory: &Path) -> Vec<(u8, Vec<u8>)> {
+    let files = (1..9)
+        .filter_map(|number| std::fs::read(directory.join(format!("journal/{number:016x}.journal"))).ok());
+    files.filter(|bytes| !bytes.is_empty()).map(|bytes| (bytes[3], bytes[8..16].to_vec())).collect()
+}
+
+#[test]
+fn records_are_salted_from_level_2_on_with_a_salt_per_directory() {
+    let salted = || {
+        let directory = tempfile::tempdir().expect("a directory");
+        let engine = open(directory.path()).expect("opens");
+        let (key, value) = (|index| log::encode(GroupId(4), index), vec![7; 600]);
+        for (index, level) in
+            [FeatureLevel::BASE, FeatureLevel::LATEST, FeatureLevel::LATEST].into_iter().enumerate()
+        {
+            engine.raise_format(level).expect("raises");
+            let mut set = WriteSet::default();
+            set.put(Family::Log, key(index as u64), value.clone());
+            engine.write(&[set], true).expect("writes");
+        }
+        let killed = kill(engine);
+        let heads = first_heads(killed.path());
+        let rows =
+            open(killed.path()).expect("opens").scan(Family::Log, &log::all(GroupId(4)), 9, usize::MAX);
+        assert_eq!(rows.expect("reads").len(), 3);
+        assert_eq!(heads.iter().map(|(version, _)| *version).collect::<Vec<_>>(), [1, 2]);
+        heads[1].1.clone()
+    };
+    assert_ne!(salted(), salted());
+}

@@ -20,7 +20,8 @@ use super::{Closed, RocksOptions, aside, compaction, salvage};
 use crate::directory;
 use crate::engine::{EngineError, Family, KeyValue, Range, Value, Write, WriteSet};
 use crate::journal::{
-    Draft, ELSEWHERE, Files, Journal, KEY_BYTES, Living, Place, Position, Syncing, View, Witness,
+    Draft, ELSEWHERE, Files, Journal, JournalOptions, KEY_BYTES, Living, Place, Position, Salt, Salting,
+    Syncing, View, Witness,
 };
 use crate::keys::log;
 
@@ -29,6 +30,8 @@ const JOURNAL_VALUE_BYTES_MIN: usize = 512;
 /// The family of what the store remembers of the journal: its position, and a summary of each complete file.
 pub(super) const OWN: &str = "journal";
 const POSITION: &[u8] = b"at";
+/// Present from data directory format 3 on. Keys of 8 bytes are those of summaries.
+const SALTING: &[u8] = b"salt";
 
 /// A message that is written again because its file is to go.
 pub(super) struct Moving {
@@ -80,7 +83,9 @@ impl Store {
             None => Position::default(),
         };
         let apply = |rows: &[u8]| db.write_without_wal(WriteBatch::from_data(rows)).map_err(engine_error);
-        let journal = options.journal();
+        let salting = db.get_cf(own, SALTING).map_err(engine_error)?;
+        let salting = salting.map(|row| Salting::decode(&row).ok_or_else(|| malformed("the journal's salt")));
+        let journal = JournalOptions { salting: salting.transpose()?, ..options.journal() };
         let journal = Journal::open(&folder.join("journal"), journal, stored, summaries(&db, own)?, apply)?;
         let (open, closed) = std::sync::mpsc::channel();
         let store = Store {
@@ -172,6 +177,17 @@ impl Store {
 
     pub(super) fn follow_up(&self) -> Result<(), EngineError> {
         self.syncing.bear_witness()
+    }
+
+    /// Switches the journal to salted records, for good. Writes wait for one flush of the tables.
+    pub(super) fn start_salting(&self) -> Result<(), EngineError> {
+        let salt = Salt::random().map_err(|error| EngineError::Io(format!("no random salt: {error}")))?;
+        self.journal.lock().start_salting(salt, |salting| {
+            let mut rows = WriteBatch::new();
+            rows.put_cf(handle(&self.db, OWN)?, SALTING, salting.encode());
+            self.db.write_without_wal(rows).map_err(engine_error)?;
+            self.flush()
+        })
     }
 
     fn write_to(&self, journal: &mut Journal, sets: &[WriteSet], sync: bool) -> Result<(), EngineError> {
