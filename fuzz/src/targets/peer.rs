@@ -63,6 +63,7 @@ fn exchange(bytes: &[u8]) -> Met {
         Some(call::Body::Append(append)) => entries(append),
         Some(call::Body::Vote(vote) | call::Body::PreVote(vote)) => voted(vote.vote, vote.last),
         Some(call::Body::Transfer(transfer)) => voted(transfer.from_leader, transfer.last),
+        Some(call::Body::Fetch(_)) => true,
         None => false,
     });
     // Every call is looked at, also behind one that is refused.

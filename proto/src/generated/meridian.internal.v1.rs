@@ -637,7 +637,7 @@ pub struct Call {
     /// The replica meant: a frame for another one is refused.
     #[prost(uint64, tag = "3")]
     pub to_replica: u64,
-    #[prost(oneof = "call::Body", tags = "4, 5, 6, 7")]
+    #[prost(oneof = "call::Body", tags = "4, 5, 6, 7, 16")]
     pub body: ::core::option::Option<call::Body>,
 }
 /// Nested message and enum types in `Call`.
@@ -652,6 +652,8 @@ pub mod call {
         PreVote(super::VoteCall),
         #[prost(message, tag = "7")]
         Transfer(super::TransferCall),
+        #[prost(message, tag = "16")]
+        Fetch(super::FetchCall),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -699,11 +701,23 @@ pub struct TransferCall {
     #[prost(message, optional, tag = "3")]
     pub last: ::core::option::Option<LogPosition>,
 }
+/// Asks for one stored log entry, which the caller lacks.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FetchCall {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FetchAnswer {
+    /// Absent: the replica does not have it.
+    #[prost(message, optional, tag = "1")]
+    pub entry: ::core::option::Option<LogEntry>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Answer {
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    #[prost(oneof = "answer::Body", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "answer::Body", tags = "2, 3, 4, 5, 16")]
     pub body: ::core::option::Option<answer::Body>,
 }
 /// Nested message and enum types in `Answer`.
@@ -719,6 +733,8 @@ pub mod answer {
         /// The group does not run here, or failed: try later.
         #[prost(message, tag = "5")]
         Unavailable(super::Unavailable),
+        #[prost(message, tag = "16")]
+        Fetch(super::FetchAnswer),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -85,6 +85,7 @@ impl Group {
     pub async fn open(identity: GroupIdentity, parts: GroupParts) -> Result<Arc<Group>, io::Error> {
         let GroupIdentity { group, history, replica } = identity;
         parts.links.rollback().replica_opened();
+        crate::gap::skip_missing_entries(group, &parts.writer, &parts.disk).await?;
         let (writer, budget, keep) = (parts.writer.clone(), Arc::clone(&parts.budget), parts.disk.clone());
         let log = parts.disk.read(move |_| Ok(LogStore::open(group, writer, keep, budget))).await?;
         let log = log.inspect_err(|error| parts.disk.report_if_damage(group, error))?;
@@ -404,6 +405,7 @@ impl Group {
         if let Err(error) = self.raft().await.shutdown().await {
             tracing::warn!(group = %self.id(), %error, "the group did not stop cleanly");
         }
+        self.view.log().close().await;
     }
 }
 

@@ -17,7 +17,7 @@ impl GroupView {
             let start = self.readable()?.start;
             let further_up = self.further_up(from, start, bytes);
             let read = match further_up.is_empty() {
-                true => self.read(from.max(start), bytes).await,
+                true => self.read(from.max(self.first_readable(start)), bytes).await,
                 false => self.read_again(&further_up).await,
             };
             // Retention may have been faster: then it stands elsewhere by now.
@@ -41,10 +41,11 @@ impl GroupView {
         if from >= start {
             return Vec::new();
         }
+        let lost = self.gap().filter(|gap| gap.lost.is_some()).map_or(0..0, |gap| gap.entries);
         let found = self.partition(|machine| {
             let mut total = 0;
             let below = machine.relocated_from(from).take_while(|batch| batch.base < start);
-            let fits = below.take_while(|batch| {
+            let fits = below.filter(|batch| !lost.contains(&batch.index)).take_while(|batch| {
                 let fits = total == 0 || total + batch.bytes as usize <= bytes;
                 total += batch.bytes as usize;
                 fits

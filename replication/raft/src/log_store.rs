@@ -72,6 +72,8 @@ struct Shared {
     disk: Disk,
     budget: Arc<TailBudget>,
     tail: Mutex<Tail>,
+    /// Whether the replica has stopped. Locked throughout a purge and a restore, which must not overlap.
+    closed: tokio::sync::Mutex<bool>,
 }
 
 /// One group's log: writer and reader at once. Clones share the same log.
@@ -115,7 +117,8 @@ impl LogStore {
             durable_next: last.map_or(0, |id| id.index + 1),
             ..Default::default()
         };
-        Ok(Self(Arc::new(Shared { group, writer, disk, budget, tail: Mutex::new(tail) })))
+        let (tail, closed) = (Mutex::new(tail), tokio::sync::Mutex::new(false));
+        Ok(Self(Arc::new(Shared { group, writer, disk, budget, tail, closed })))
     }
 
     /// Entries `from..to`, at most about `bytes` of them but at least one. The log must hold them all.
@@ -231,6 +234,29 @@ impl LogStore {
     /// The index of the last entry, 0 where there never was one.
     pub(crate) fn last_index(&self) -> u64 {
         self.0.tail.lock().last.map_or(0, |id| id.index)
+    }
+
+    /// The last purged entry, once no purge is under way.
+    pub(crate) async fn purged(&self) -> Option<LogId> {
+        let _no_purge = self.0.closed.lock().await;
+        self.0.tail.lock().purged
+    }
+
+    /// Stores an entry at or below the purge point `purged`, for readers only. Returns `false`, and stores nothing, if the
+    /// purge point has moved or the replica has stopped.
+    pub(crate) async fn restore(&self, entry: &Entry, purged: LogId) -> Result<bool, io::Error> {
+        let closed = self.0.closed.lock().await;
+        if *closed || self.0.tail.lock().purged != Some(purged) {
+            return Ok(false);
+        }
+        let mut set = WriteSet::default();
+        set.push(self.stored(entry));
+        self.write(set).await.map(|()| true)
+    }
+
+    /// The replica has stopped, and its rows may be deleted: nothing is restored from now on.
+    pub(crate) async fn close(&self) {
+        *self.0.closed.lock().await = true;
     }
 
     /// Forgets the entries in memory that are on disk.
@@ -451,6 +477,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
+        let _no_restore = self.0.closed.lock().await;
         let group = self.0.group;
         let mut set = WriteSet::default();
         let position = meta::encode_position(term_of(&upto), upto.index);

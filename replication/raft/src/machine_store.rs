@@ -94,6 +94,10 @@ impl MachineStore {
         let (machine, boundaries) =
             disk.read(move |engine| Ok(tables::read(engine, group, history))).await??;
         let view = Arc::new(GroupView::new(group, disk.clone(), log, machine, tables_at.is_some()));
+        let key = fact(meta::Fact::Boundary);
+        if let Some((at, _)) = boundary_of(disk.read(move |engine| engine.get(Family::Meta, &key)).await?)? {
+            view.find_gap(at.index);
+        }
         view.publish(applied.map(|id| id.index), &[], tables_at.is_some());
         let trimmed = watch::Sender::new(0);
         Ok(Self {
@@ -379,6 +383,7 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
         self.tables_at = (tables_at > boundary).then_some(tables_at);
         self.view.change(|current| *current = machine);
         self.view.reset_rows();
+        self.view.find_gap(boundary.index);
         self.view.publish(Some(boundary.index), &[], self.tables_at.is_some());
         Ok(())
     }

@@ -14,10 +14,11 @@ use meridian_model::limits::FRAME_BYTES_MAX;
 use meridian_model::{GroupId, LogId, Offset, UnixMs};
 use meridian_storage::keys::index;
 use meridian_storage::{Disk, Family};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::digest::{Digests, StateDigest};
+use crate::gap::{Gap, LostMessages};
 use crate::log_store::LogStore;
 use crate::types::Payload;
 use crate::written::Written;
@@ -73,6 +74,7 @@ pub struct GroupView {
     applied: watch::Sender<Applied>,
     written: Written,
     digests: Digests,
+    gap: Mutex<Option<Gap>>,
 }
 
 impl GroupView {
@@ -98,6 +100,7 @@ impl GroupView {
             applied,
             written: Written::default(),
             digests,
+            gap: Mutex::default(),
         };
         view.reset_rows();
         view
@@ -159,7 +162,10 @@ impl GroupView {
             for effect in effects {
                 match effect {
                     Effect::Index { base, row } => drop(rows.rows.insert(*base, *row)),
-                    Effect::Trimmed { start, .. } => rows.rows = rows.rows.split_off(start),
+                    Effect::Trimmed { at, start } => {
+                        rows.rows = rows.rows.split_off(start);
+                        self.gap.lock().take_if(|gap| gap.boundary <= at.index);
+                    }
                     _ => {}
                 }
             }
@@ -202,6 +208,35 @@ impl GroupView {
         self.written.through(index);
     }
 
+    /// Notes the entries that the machine refers to and that lie at or below the snapshot boundary: after opening, after
+    /// installing a snapshot.
+    pub(crate) fn find_gap(&self, boundary: u64) {
+        let start = self.partition(|machine| machine.start_boundary().map(|segment| segment.at.index));
+        *self.gap.lock() = start.flatten().and_then(|start| Gap::between(start, boundary));
+    }
+
+    pub(crate) fn gap(&self) -> Option<Gap> {
+        self.gap.lock().clone()
+    }
+
+    /// Records what became of the gap, unless a trim or a snapshot has ended it meanwhile.
+    pub(crate) fn update_gap(&self, updated: Gap) {
+        let mut gap = self.gap.lock();
+        if gap.as_ref().is_some_and(|gap| gap.boundary == updated.boundary) {
+            *gap = Some(updated).filter(|updated| !updated.entries.is_empty());
+        }
+    }
+
+    /// The messages at the start of the log that this replica has given up, if there are any.
+    pub fn lost_messages(&self) -> Option<LostMessages> {
+        self.gap.lock().as_ref()?.lost.filter(|lost| !lost.offsets.is_empty())
+    }
+
+    /// The first offset that can be read, where the log starts at `start`.
+    pub(crate) fn first_readable(&self, start: Offset) -> Offset {
+        self.lost_messages().map_or(start, |lost| lost.offsets.to.max(start))
+    }
+
     /// Forgets what can be read from the disk as well.
     pub(crate) fn rest(&self) {
         let mut rows = self.rows.write();
@@ -218,11 +253,13 @@ impl GroupView {
     }
 
     /// Batches from the one that holds `from` on, in order, at most about `bytes` of them (at least one).
-    /// Empty at the end of the log. Messages before `from` are still in the first batch.
+    /// Empty at the end of the log. Messages before `from` are still in the first batch. Lost messages are out of range,
+    /// like those that retention has removed.
     pub async fn read(&self, from: Offset, bytes: usize) -> Result<Vec<StoredBatch>, ReadError> {
         let applied = self.readable()?;
-        if from < applied.start || from > applied.end {
-            return Err(ReadError::OutOfRange { offset: from, start: applied.start, end: applied.end });
+        let start = self.first_readable(applied.start);
+        if from < start || from > applied.end {
+            return Err(ReadError::OutOfRange { offset: from, start, end: applied.end });
         }
         if from == applied.end {
             return Ok(Vec::new());
@@ -235,6 +272,12 @@ impl GroupView {
                     // Retention removed them under our hands.
                     return Err(ReadError::OutOfRange { offset: from, start: now.start, end: now.end });
                 }
+                if let Some(gap) = self.gap().filter(|gap| gap.lost.is_none()) {
+                    let (group, index) = (self.group, gap.entries.start);
+                    let why =
+                        format!("{group} lacks log entry {index} and is asking its other replicas for it");
+                    return Err(ReadError::Unavailable(why));
+                }
                 failed.and_then(|_| Err(self.damaged("the index points to nothing")))
             }
         }
@@ -245,9 +288,10 @@ impl GroupView {
         &self.log
     }
 
-    /// Bytes of the commands in the entries `from..to`, which must be in the log.
+    /// Bytes of the commands in the entries `from..to`, as far as they are not purged.
     pub async fn command_bytes(&self, from: u64, to: u64) -> Result<u64, io::Error> {
-        let (mut next, mut total) = (from, 0);
+        let first = self.log.purged().await.map_or(0, |purged| purged.index + 1);
+        let (mut next, mut total) = (from.max(first), 0);
         while next < to {
             let entries = self.log.read(next, to, FRAME_BYTES_MAX).await?;
             let Some(last) = entries.last() else { break };

@@ -168,13 +168,21 @@ fn kept_alone(payload: Bytes) -> Bytes {
     }
 }
 
+/// An entry for the wire.
+pub fn entry_to_wire(entry: &Entry) -> pb::LogEntry {
+    let (kind, payload) = entry_parts(entry);
+    pb::LogEntry { term: term_of(&entry.log_id), index: entry.log_id.index, kind: kind as u32, payload }
+}
+
+/// An entry from the wire.
+pub fn entry_from_wire(entry: pb::LogEntry) -> Result<Entry, Malformed> {
+    let kind = u8::try_from(entry.kind).ok().and_then(EntryKind::from_tag).ok_or(Malformed("entry kind"))?;
+    entry_from(entry.term, entry.index, kind, kept_alone(entry.payload))
+}
+
 /// Entries from the wire.
 pub fn append_from_wire(call: pb::AppendCall) -> Result<AppendRequest, Malformed> {
-    let entries = call.entries.into_iter().map(|entry| {
-        let kind =
-            u8::try_from(entry.kind).ok().and_then(EntryKind::from_tag).ok_or(Malformed("entry kind"))?;
-        entry_from(entry.term, entry.index, kind, kept_alone(entry.payload))
-    });
+    let entries = call.entries.into_iter().map(entry_from_wire);
     Ok(AppendRequest {
         vote: vote_from_wire(call.vote)?,
         prev_log_id: call.prev.map(position_from_wire),

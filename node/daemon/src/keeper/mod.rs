@@ -8,6 +8,7 @@ mod damage;
 mod digests;
 mod disk;
 mod feature_level;
+mod gaps;
 mod groups;
 pub(crate) mod leadership;
 mod membership;
@@ -78,6 +79,7 @@ impl Keeper {
             supervisor.spawn("damage repair", damage::keep(self.clone())),
             supervisor.spawn("state comparison", digests::keep(self.clone())),
             supervisor.spawn("feature level", feature_level::keep(self.clone())),
+            supervisor.spawn("log gap repair", gaps::keep(self.clone())),
             supervisor.spawn("replica reconciliation", groups::keep(self.clone())),
             supervisor.spawn("leadership balancing", leadership::keep(self.clone())),
             supervisor.spawn("membership", membership::keep(self.clone())),

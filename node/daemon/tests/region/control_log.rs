@@ -161,3 +161,30 @@ async fn a_node_that_was_away_for_longer_than_the_control_log_reaches_is_whole_a
     assert_eq!(topics.len(), 1);
     println!("{changes} changes; seen through {seen}, purged through {purged}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn control_group_opens_without_the_first_entry_behind_its_purge_point() {
+    use meridian_storage::keys::{log, meta};
+    use meridian_storage::{Engine, Family, WriteSet};
+
+    let mut region = Region::start().await;
+    churn_beyond(&region, &NODES, 0).await;
+    for node in NODES {
+        purged_beyond(&region, node, 0).await;
+        // Waits until the purge is on the disk.
+        control(&region, node).expect("runs").state_digest().await.expect("reads");
+    }
+    for node in NODES {
+        region.kill(node).await;
+        let purged = region.disk(node).get(Family::Meta, &meta::encode(GroupId::CONTROL, meta::Fact::Purged));
+        let (_, index) = meta::decode_position(&purged.expect("reads").expect("purged")).expect("a position");
+        let mut set = WriteSet::default();
+        set.delete(Family::Log, log::encode(GroupId::CONTROL, index + 1));
+        region.disk(node).write(&[set], true).expect("writes");
+    }
+    for node in NODES {
+        region.start_node(node).await;
+    }
+    region.topic("afterwards").await;
+    same_state(&region, &NODES).await;
+}

@@ -16,6 +16,7 @@ mod expiring;
 mod fencing;
 mod formation;
 mod forwarding;
+mod gaps;
 mod golden;
 mod homes;
 mod idle;

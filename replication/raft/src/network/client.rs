@@ -30,7 +30,7 @@ use crate::restart_votes::RestartVotes;
 use crate::snapshot::SnapshotData;
 use crate::types::{LogId, ReplicaNode, TypeConfig, term_of};
 use crate::window::Window;
-use crate::wire::{self, entry_parts, position_from_wire, position_to_wire, vote_from_wire, vote_to_wire};
+use crate::wire::{self, position_from_wire, position_to_wire, vote_from_wire, vote_to_wire};
 
 /// Appends of one group that may be unanswered on a lane.
 const WINDOW_CALLS: usize = 32;
@@ -114,15 +114,7 @@ impl PeerClient {
     }
 
     fn append_call(&self, request: &AppendEntriesRequest<C>) -> pb::Call {
-        let entries = request.entries.iter().map(|entry| {
-            let (kind, payload) = entry_parts(entry);
-            pb::LogEntry {
-                term: term_of(&entry.log_id),
-                index: entry.log_id.index,
-                kind: kind as u32,
-                payload,
-            }
-        });
+        let entries = request.entries.iter().map(wire::entry_to_wire);
         self.call(pb::call::Body::Append(pb::AppendCall {
             vote: Some(vote_to_wire(&request.vote)),
             prev: request.prev_log_id.as_ref().map(position_to_wire),

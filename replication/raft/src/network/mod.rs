@@ -7,6 +7,7 @@
 mod address_book;
 mod client;
 mod dial;
+mod fetch;
 mod lane;
 #[cfg(test)]
 mod lanes_apart;
@@ -21,6 +22,7 @@ pub use address_book::{AddressBook, AddressSource};
 pub use client::GroupNetwork;
 pub(crate) use client::Standing;
 pub use dial::{Credentials, Dial, TcpDial, TlsDial, endpoint};
+pub(crate) use fetch::fetch_entry;
 pub use links::{Links, NameCluster, PeerChannel};
 pub use pace::Pace;
 pub use service::ExchangeStream;

@@ -245,6 +245,14 @@ impl Exchange {
             Some(call::Body::Vote(vote)) => self.vote(group, id, vote, false),
             Some(call::Body::PreVote(vote)) => self.vote(group, id, vote, true),
             Some(call::Body::Transfer(transfer)) => self.transfer(group, id, transfer),
+            Some(call::Body::Fetch(fetch)) => {
+                let answers = self.answers.clone();
+                tokio::spawn(async move {
+                    let body = Some(super::fetch::answer(&group, fetch).await);
+                    let _ = answers.send(pb::Answer { id, body }).await;
+                });
+                Ok(())
+            }
             None => Err("an empty call".into()),
         }
     }

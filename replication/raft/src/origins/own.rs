@@ -29,6 +29,12 @@ pub(super) async fn read(group: &Group, own: OwnLog, read: ReadOrigin) -> Result
     if read.from > own.end {
         return Err(OriginsError::BeyondEnd { offset: read.from, end: own.end });
     }
+    // To other regions, lost messages are like those that retention removed before they were shipped.
+    let own =
+        match view.lost_messages().filter(|lost| own.start < lost.offsets.to && lost.offsets.to <= own.end) {
+            Some(lost) => OwnLog { start: lost.offsets.to, start_head: lost.head, ..own },
+            None => own,
+        };
     let Around { previous, mut rows } = around(view, read.from, own.start, own.end).await?;
     rows.truncate(fitting(&rows, read.bytes));
     let batches = batches(view, &rows).await?;

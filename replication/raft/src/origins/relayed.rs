@@ -1,9 +1,9 @@
 //! Reading another region's log to ship it on, by the rows that say where its batches are here.
 
 use meridian_commitlog::{OriginsError, OriginsRefusal, ReadOrigin};
-use meridian_geo_protocol::CoverageRow;
 use meridian_geo_protocol::frame::Shipped;
 use meridian_geo_protocol::shipper::Reading;
+use meridian_geo_protocol::{CoverageRow, Skip, SkipReason};
 use meridian_machine::IndexRow;
 use meridian_machine::command::ingested;
 use meridian_machine::partition::{OriginBatch, OriginView};
@@ -86,9 +86,20 @@ pub(super) async fn read(group: &Group, log: LogId, read: ReadOrigin) -> Result<
     }
     let rows::Around { previous, mut rows } = known.around(group, read.from, ROWS_MAX).await?;
     let before = shipping::origin_head(&known.view(), read.from, previous);
+    if let Some(lost) = group.view().lost_messages() {
+        rows.iter_mut().for_each(|row| skip_if_lost(row, lost.offsets.to));
+    }
     let places = places(group.view(), &mut rows, known.end, read.bytes).await?;
     let shipped = shipped(group.view(), &places).await?;
     shipping::read_relayed(&known.view(), asked(read), before, rows, shipped).map_err(of_rows)
+}
+
+/// A batch below `lost_to` is shipped like one that retention removed.
+fn skip_if_lost(row: &mut OriginRow, lost_to: Offset) {
+    if matches!(row, OriginRow::Batch(batch) if batch.here < lost_to) {
+        let (range, after) = (row.range(), row.after());
+        *row = OriginRow::Skip(Skip { range, reason: SkipReason::Trimmed, after, verified: true });
+    }
 }
 
 /// Where the first batch of a log is here that reaches beyond an offset there. `None`: there is none yet.

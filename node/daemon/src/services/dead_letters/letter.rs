@@ -29,6 +29,14 @@ impl Letter {
     pub(super) async fn read(outbox: &Outbox, route: &Route, place: Place) -> Result<Self, ReadError> {
         let damaged = |why: String| ReadError::Disk(why);
         let found = outbox.group.view().kept(place.offset).await?;
+        let lost =
+            outbox.group.view().lost_messages().is_some_and(|lost| lost.offsets.contains(place.offset));
+        if found.is_none() && lost {
+            let message =
+                without_content(&Message::default(), &BatchError::Body("it is lost on all replicas"));
+            let message = with_origin(message, outbox, route, place);
+            return Ok(Self { message, regions: Vec::new(), expiry: Expiry::Never });
+        }
         let stored = found.ok_or_else(|| damaged("nothing is stored there".into()))?;
         // What was admitted verifies: where it does not, the disk has changed it, and another copy has it.
         let whole = Batch::verify(stored.bytes).map_err(|error| damaged(error.to_string()))?;
