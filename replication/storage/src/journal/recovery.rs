@@ -13,7 +13,7 @@ use super::files::{Files, View};
 use super::living::Living;
 use super::record::{BLOCK_BYTES, HEAD_BYTES, Head, Item};
 use super::salt::Salt;
-use super::{Position, io_error, page_cache, read_error};
+use super::{Position, io_error, is_unreadable, page_cache, read_error};
 use crate::engine::EngineError;
 
 /// One file while it is read.
@@ -35,8 +35,6 @@ enum Rest {
     Whole(Vec<u8>),
     /// The rows are whole; a value is not.
     ValueDamaged(Vec<u8>),
-    /// The rows are whole; the disk cannot read the values, so nothing suggests that they were never written.
-    ValuesUnreadable(Vec<u8>),
     Damaged,
 }
 
@@ -59,15 +57,18 @@ impl Reading {
         Ok(front.map(|front| Record { head, items: Item::decode_all(&front[HEAD_BYTES..]).collect() }))
     }
 
-    /// `None` if the file ends before. A failed read is an error, never the end of the journal.
+    /// `None` if the file ends before, or the bytes are lost. Like a wrong checksum that is damage in a record that was
+    /// synced, and otherwise the end: a failed write may leave unreadable blocks. Any other failure is an error.
     fn part(&self, at: u64, bytes: usize) -> Result<Option<Vec<u8>>, EngineError> {
         if at + bytes as u64 > self.bytes {
             return Ok(None);
         }
         let mut part = vec![0; bytes];
-        let failed = |error| read_error(format_args!("journal file {:x}, byte {at},", self.number), &error);
-        self.file.read_exact_at(&mut part, at).map_err(failed)?;
-        Ok(Some(part))
+        match self.file.read_exact_at(&mut part, at) {
+            Ok(()) => Ok(Some(part)),
+            Err(error) if is_unreadable(&error) => Ok(None),
+            Err(error) => Err(read_error(format_args!("journal file {:x}", self.number), &error)),
+        }
     }
 
     fn rest(&self, at: u64, record: &Record) -> Result<Rest, EngineError> {
@@ -76,10 +77,7 @@ impl Reading {
         let Some(rows) = rows.filter(|rows| crc32c::crc32c(rows) == head.rows_crc) else {
             return Ok(Rest::Damaged);
         };
-        let values = match self.part(at + head.values_at(), head.values_bytes as usize) {
-            Err(EngineError::Corruption(_)) => return Ok(Rest::ValuesUnreadable(rows)),
-            values => values?.unwrap_or_default(),
-        };
+        let values = self.part(at + head.values_at(), head.values_bytes as usize)?.unwrap_or_default();
         let mut values = values.as_slice();
         let whole = record.items.iter().all(|item| {
             let value = values.split_off(..item.bytes as usize);
@@ -152,7 +150,7 @@ impl Replay<'_> {
                 if next > self.stored.sequence {
                     let synced = || self.synced(file, at, next, &files[nth + 1..]);
                     match file.rest(at, &record)? {
-                        Rest::Whole(rows) | Rest::ValuesUnreadable(rows) => apply(&rows)?,
+                        Rest::Whole(rows) => apply(&rows)?,
                         _ if next > synced() => break,
                         Rest::ValueDamaged(rows) => apply(&rows)?,
                         Rest::Damaged => return Err(missing(next, file)),
@@ -196,7 +194,7 @@ impl Replay<'_> {
         while let Some(record) = file.record(at)? {
             let bytes = record.head.record_bytes().min(file.bytes - at);
             // Replay decides what a record costs that cannot be read.
-            if let Ok(Some(whole)) = file.part(at, bytes as usize) {
+            if let Some(whole) = file.part(at, bytes as usize)? {
                 writable.write_all_at(&whole, at).map_err(io_error)?;
             }
             at += bytes;
@@ -220,10 +218,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unreadable_block_is_corruption_and_not_the_end() {
-        // Reads of the unmapped first page of a process fail with EIO.
-        let file = Arc::new(File::open("/proc/self/mem").expect("opens"));
-        let reading = Reading { file, number: 1, salt: None, bytes: BLOCK_BYTES };
-        assert!(matches!(reading.record(0), Err(EngineError::Corruption(_))));
+    fn lost_block_holds_no_record_and_other_read_failures_are_errors() {
+        let first_record = |path| {
+            let file = Arc::new(File::open(path).expect("opens"));
+            Reading { file, number: 1, salt: None, bytes: BLOCK_BYTES }.record(0)
+        };
+        // Reads of the unmapped first page of a process fail with EIO, those of a directory with EISDIR.
+        assert!(matches!(first_record("/proc/self/mem"), Ok(None)));
+        assert!(matches!(first_record("/"), Err(EngineError::Io(_))));
     }
 }
