@@ -116,7 +116,9 @@ impl DataFolder {
         draw: impl FnOnce() -> u128,
     ) -> Result<Self, FolderError> {
         let io = |error| FolderError::Io { path: path.to_path_buf(), error };
-        fs::create_dir_all(path).map_err(io)?;
+        if !path.exists() {
+            meridian_storage::directory::create(path).map_err(io)?;
+        }
         let lock = lock(path)?;
         let file = path.join(IDENTITY);
         let (incarnation, may_only_join) = match fs::read(&file) {
