@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use meridian_model::topology::{Placement, Replica};
 use meridian_model::{GroupId, ReplicaId};
+use meridian_raft::alone::Fence;
 use meridian_raft::{Group, GroupIdentity};
 use meridian_storage::keys::{index, log, meta, state};
 use meridian_storage::{Durability, Family, WriteSet};
@@ -97,7 +98,7 @@ impl Keeper {
         let group = Group::open(identity, self.parts.clone()).await?;
         self.registry.insert(group.clone());
         if placement.founders.contains(&replica) && group.is_pristine().await {
-            self.found(placement, group);
+            self.found(placement, group, &Fence::load(&self.parts.disk).await?);
         }
         Ok(())
     }
@@ -115,17 +116,22 @@ impl Keeper {
     }
 
     /// Founds a new group. The node that should lead does it at once; the others only if it does not.
-    fn found(&self, placement: &Placement, group: std::sync::Arc<Group>) {
+    ///
+    /// Founders on disks that `unsafe-recover` has fenced never run, so they do not count: a partition that is created
+    /// before the lost nodes are back would otherwise never have a quorum.
+    fn found(&self, placement: &Placement, group: std::sync::Arc<Group>, fence: &Fence) {
         let leaving = self.control.look(|machine| machine.leaving(placement.group).copied().collect());
         let leaving: Vec<Replica> = leaving.unwrap_or_default();
         let founders = placement.replicas.iter().chain(&leaving);
         let founders = founders.filter(|replica| placement.founders.contains(&replica.replica));
-        let voters: BTreeMap<_, _> = founders.map(|replica| (replica.replica, replica.node)).collect();
-        if !may_initialize(voters.len(), placement.founders.len()) {
+        let (fenced, founders): (Vec<&Replica>, Vec<&Replica>) =
+            founders.partition(|replica| fence.lives.get(&replica.node) == Some(&replica.incarnation));
+        let voters: BTreeMap<_, _> = founders.iter().map(|replica| (replica.replica, replica.node)).collect();
+        if !may_initialize(voters.len(), placement.founders.len() - fenced.len()) {
             tracing::warn!(group = %group.id(), "too few founders are left: this replica waits for a leader");
             return;
         }
-        let at_once = placement.preferred_leader == self.own;
+        let at_once = placement.preferred_leader == self.own || voters.len() == 1;
         tokio::spawn(async move {
             if !at_once {
                 tokio::time::sleep(FOUND_AFTER).await;
