@@ -8,6 +8,7 @@
 pub mod arena;
 pub mod chance;
 pub mod cluster;
+pub mod deployment;
 pub mod disk;
 pub mod fault;
 pub mod net;

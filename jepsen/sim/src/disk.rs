@@ -18,6 +18,20 @@ pub(crate) struct TracedEngine {
     pub(crate) trace: Arc<Trace>,
 }
 
+/// A new engine with the same rows, all of them synced.
+pub(crate) fn duplicate(engine: &MemoryEngine) -> Result<Arc<MemoryEngine>, EngineError> {
+    let everything = Range { from: Vec::new(), to: vec![u8::MAX; 256] };
+    let mut set = WriteSet::default();
+    for family in Family::ALL {
+        for (key, value) in engine.scan(family, &everything, usize::MAX, usize::MAX)? {
+            set.put(family, key.to_vec(), value.to_vec());
+        }
+    }
+    let duplicate = Arc::<MemoryEngine>::default();
+    duplicate.write(&[set], true)?;
+    Ok(duplicate)
+}
+
 /// A write in a few bytes: which row, how long, and a checksum of its value.
 fn describe(write: &Write, out: &mut Vec<u8>) {
     let (tag, family, key, value_crc) = match write {

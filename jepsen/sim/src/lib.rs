@@ -11,6 +11,8 @@
 //! Or several regions, each such a cluster, linked with each other over lines that are slow and cut, while leaders and
 //! whole regions die: see [`Spec::of_regions`].
 //!
+//! With operator events, the faults follow the events and not a schedule: see [`Spec::of_operators`].
+//!
 //! Deliberately absent: real sockets, real disks and processes (`jepsen/harness` has them), RocksDB, TLS.
 // Hosts are named by their number everywhere: in plans, traces and tables.
 #![allow(clippy::needless_range_loop)]
@@ -24,6 +26,7 @@ mod links;
 mod nemesis;
 mod net;
 mod node;
+mod operators;
 mod outcome;
 mod plan;
 mod plant;

@@ -18,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::{Channel, Endpoint, Uri};
 use turmoil::net::{TcpListener, TcpStream};
 
+use crate::operators::taps::{self, Tap};
 use crate::trace::{Event, Trace};
 
 /// A connection attempt into a cut network hears nothing: longer than any connect timeout of the product.
@@ -35,18 +36,21 @@ impl Net {
         Self { host, trace }
     }
 
-    fn traced(&self, stream: TcpStream) -> Traced {
+    fn traced(&self, stream: TcpStream, tap: Option<Tap>) -> Traced {
         let end = |address: io::Result<std::net::SocketAddr>| {
             address.map_or_else(|_| "?".into(), |a| a.to_string())
         };
         let place = format!("{} {}>{}", self.host, end(stream.local_addr()), end(stream.peer_addr()));
-        Traced { stream, place, trace: Arc::clone(&self.trace) }
+        Traced { stream, place, tap, trace: Arc::clone(&self.trace) }
     }
 
     async fn connect(self, uri: Uri) -> io::Result<TokioIo<Traced>> {
-        let authority = uri.authority().map(ToString::to_string).unwrap_or_default();
-        match TcpStream::connect(authority).await {
-            Ok(stream) => Ok(TokioIo::new(self.traced(stream))),
+        let (host, port) = (uri.host().unwrap_or_default().to_owned(), uri.port_u16().unwrap_or_default());
+        match TcpStream::connect(format!("{host}:{}", taps::listening_port(port))).await {
+            Ok(stream) => {
+                let tap = Tap::dialed(&stream, port);
+                Ok(TokioIo::new(self.traced(stream, tap)))
+            }
             Err(error) => {
                 // The simulator tells at once that a segment was dropped; a real network would not.
                 tokio::time::sleep(SILENCE).await;
@@ -89,10 +93,10 @@ impl Listen for Net {
             port.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "an address is host:port"))?;
         let listener = TcpListener::bind(("0.0.0.0", port)).await?;
         let incoming = futures::stream::unfold((listener, self.clone()), |(listener, net)| async move {
-            let accepted = listener
-                .accept()
-                .await
-                .map(|(stream, from)| Accepted::new(net.traced(stream)).from(from.ip()));
+            let accepted = listener.accept().await.map(|(stream, from)| {
+                let tap = Tap::accepted(&stream);
+                Accepted::new(net.traced(stream, tap)).from(from.ip())
+            });
             Some((accepted, (listener, net)))
         });
         Ok(Bound { address: address.to_owned(), incoming: Box::pin(incoming) })
@@ -103,6 +107,7 @@ impl Listen for Net {
 pub(crate) struct Traced {
     stream: TcpStream,
     place: String,
+    tap: Option<Tap>,
     trace: Arc<Trace>,
 }
 
@@ -112,6 +117,9 @@ impl AsyncRead for Traced {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if let Some(tap) = &self.tap {
+            ready!(tap.poll_readable(cx));
+        }
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
         self.trace.record(Event::Read, &self.place, &buf.filled()[before..]);
@@ -123,6 +131,9 @@ impl AsyncWrite for Traced {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, buf))?;
         self.trace.record(Event::Write, &self.place, &buf[..written]);
+        if let Some(tap) = &self.tap {
+            tap.count(written);
+        }
         Poll::Ready(Ok(written))
     }
 

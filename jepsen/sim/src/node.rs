@@ -2,14 +2,15 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::time::Duration;
 
+use anyhow::{Context, Result};
 use meridian_config::{
     ClusterConfig, Config, FounderConfig, GeoConfig, ListenConfig, NodeConfig, StorageConfig,
 };
 use meridian_daemon::authentication::Anonymous;
-use meridian_daemon::{Node, NodeParts};
+use meridian_daemon::{Node, NodeError, NodeParts};
 use meridian_model::{Incarnation, Region};
 use meridian_raft::Registry;
 use meridian_raft::runtime::next_random;
@@ -17,13 +18,13 @@ use meridian_storage::{Disk, Engine, MemoryEngine, Writer};
 use parking_lot::Mutex;
 
 use crate::clock::SkewedClock;
-use crate::disk::TracedEngine;
+use crate::disk::{self, TracedEngine};
 use crate::net::Net;
 use crate::trace::{Event, Trace};
 
 const CLIENT_PORT: u16 = 7171;
-const RAFT_PORT: u16 = 7172;
-const GEO_PORT: u16 = 7175;
+pub(crate) const RAFT_PORT: u16 = 7172;
+pub(crate) const GEO_PORT: u16 = 7175;
 
 /// What a machine is before anything runs on it.
 pub(crate) struct Site {
@@ -53,6 +54,19 @@ struct DiskLife {
     engine: Arc<MemoryEngine>,
     incarnation: Incarnation,
     lives: u64,
+    history: DiskHistory,
+}
+
+/// What has happened to a disk, as far as the node's runner must know.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DiskHistory {
+    Intact,
+    /// It is an older image, which the node may report.
+    RolledBack,
+    /// The node has reported that, and waits to be restarted.
+    Reported,
+    /// It is the empty disk that replaces a rolled-back one.
+    Replacement,
 }
 
 /// A simulated machine. It outlives the process that runs on it.
@@ -60,6 +74,10 @@ pub(crate) struct Machine {
     site: Site,
     trace: Arc<Trace>,
     disk: Mutex<DiskLife>,
+    /// The latest backup of the disk.
+    image: Mutex<Option<(Arc<MemoryEngine>, Incarnation)>>,
+    /// The port on which all nodes of its cluster listen for peers.
+    raft_port: AtomicU16,
     clock: Arc<SkewedClock>,
     registry: Mutex<Option<Arc<Registry>>>,
     /// How many replicas got a new instance of Raft while they were at work.
@@ -85,12 +103,19 @@ fn incarnation(seed: &str, life: u64) -> Incarnation {
 
 impl Machine {
     pub(crate) fn new(site: Site, trace: Arc<Trace>) -> Arc<Self> {
-        let disk = DiskLife { engine: Arc::default(), incarnation: incarnation(&site.seed, 0), lives: 0 };
+        let disk = DiskLife {
+            engine: Arc::default(),
+            incarnation: incarnation(&site.seed, 0),
+            lives: 0,
+            history: DiskHistory::Intact,
+        };
         let clock = Arc::new(SkewedClock::new(site.skew_ms));
         Arc::new(Self {
             site,
             trace,
             disk: Mutex::new(disk),
+            image: Mutex::default(),
+            raft_port: AtomicU16::new(RAFT_PORT),
             clock,
             registry: Mutex::default(),
             renewed: AtomicU64::new(0),
@@ -100,9 +125,9 @@ impl Machine {
     /// The process of the node, until it fails by itself.
     pub(crate) async fn run(self: Arc<Self>) -> turmoil::Result {
         let host: Arc<str> = self.site.host().into();
-        let (engine, incarnation) = {
+        let (engine, incarnation, history) = {
             let disk = self.disk.lock();
-            (Arc::clone(&disk.engine), disk.incarnation)
+            (Arc::clone(&disk.engine), disk.incarnation, disk.history)
         };
         let engine = TracedEngine { node: Arc::clone(&host), engine, trace: Arc::clone(&self.trace) };
         let engine: Arc<dyn Engine> = Arc::new(engine);
@@ -118,15 +143,21 @@ impl Machine {
             authentication: Arc::new(Anonymous),
             clock: Arc::clone(&self.clock) as _,
             incarnation,
-            may_only_join: false,
+            may_only_join: history == DiskHistory::Replacement,
             release_memory: || {},
             watched_folder: None,
         };
-        let mut node = Node::start(config(&self.site), parts).await?;
+        let mut node = Node::start(config(&self.site, self.raft_port.load(Ordering::Relaxed)), parts).await?;
         *self.registry.lock() = Some(Arc::clone(node.registry()));
         let registry = Arc::clone(node.registry());
         let error = tokio::select! {
-            error = node.failed() => error.to_string(),
+            error = node.failed() => match error {
+                NodeError::RolledBack(_) if history == DiskHistory::RolledBack => {
+                    self.disk.lock().history = DiskHistory::Reported;
+                    std::future::pending().await
+                }
+                error => error.to_string(),
+            },
             error = self.renew(&registry) => error.to_string(),
         };
         Err(format!("{} stopped by itself: {error}", self.site.host()).into())
@@ -185,8 +216,55 @@ impl Machine {
         self.trace.record(Event::Engine, self.site.host(), b"wiped");
         let mut disk = self.disk.lock();
         disk.lives += 1;
+        disk.history = DiskHistory::Intact;
         disk.engine = Arc::default();
         disk.incarnation = incarnation(&self.site.seed, disk.lives);
+    }
+
+    /// Takes an image of the disk.
+    pub(crate) fn back_up(&self) -> Result<()> {
+        let disk = self.disk.lock();
+        *self.image.lock() = Some((disk::duplicate(&disk.engine)?, disk.incarnation));
+        Ok(())
+    }
+
+    /// Replaces the disk with its image.
+    pub(crate) fn restore(&self) -> Result<()> {
+        self.trace.record(Event::Engine, self.site.host(), b"restored");
+        let (image, incarnation) = self.image.lock().clone().context("no image was taken")?;
+        let mut disk = self.disk.lock();
+        (disk.engine, disk.incarnation) = (disk::duplicate(&image)?, incarnation);
+        disk.history = DiskHistory::RolledBack;
+        Ok(())
+    }
+
+    /// Once the node has reported its rolled-back disk, restarts it with an empty one, as `meridian serve` does.
+    pub(crate) fn restart_if_rolled_back(&self, sim: &mut turmoil::Sim<'_>) {
+        if self.disk.lock().history == DiskHistory::Reported {
+            sim.crash(self.site.host());
+            self.stopped();
+            self.wipe();
+            self.disk.lock().history = DiskHistory::Replacement;
+            sim.bounce(self.site.host());
+        }
+    }
+
+    /// Whether the disk is in another incarnation than its image.
+    pub(crate) fn has_discarded_image(&self) -> bool {
+        let incarnation = self.disk.lock().incarnation;
+        self.image.lock().as_ref().is_some_and(|(_, of_image)| *of_image != incarnation)
+    }
+
+    /// The disk of a stopped node, for `unsafe-recover`. After that, an image does not count as rolled back.
+    pub(crate) fn engine_to_recover(&self) -> Arc<dyn Engine> {
+        let mut disk = self.disk.lock();
+        disk.history = DiskHistory::Intact;
+        Arc::clone(&disk.engine) as _
+    }
+
+    /// Adds `step` to the port on which the node listens for peers and expects them. Returns its new peer address.
+    pub(crate) fn move_raft_port(&self, step: u16) -> String {
+        format!("{}:{}", self.site.host(), self.raft_port.fetch_add(step, Ordering::Relaxed) + step)
     }
 
     /// The wall clock jumps.
@@ -195,12 +273,12 @@ impl Machine {
     }
 }
 
-fn config(site: &Site) -> Config {
+fn config(site: &Site, raft_port: u16) -> Config {
     let address = |nth: usize, port: u16| format!("{}:{port}", site.cluster[nth]);
     let founders = (0..site.cluster.len()).map(|nth| FounderConfig {
         id: nth as u64 + 1,
         client: address(nth, CLIENT_PORT),
-        raft: address(nth, RAFT_PORT),
+        raft: address(nth, raft_port),
         zone: format!("zone-{nth}"),
     });
     Config {
@@ -217,7 +295,7 @@ fn config(site: &Site) -> Config {
         },
         listen: ListenConfig {
             client: address(site.nth, CLIENT_PORT),
-            raft: address(site.nth, RAFT_PORT),
+            raft: address(site.nth, raft_port),
             geo: site.region.is_some().then(|| address(site.nth, GEO_PORT)),
             ..ListenConfig::default()
         },

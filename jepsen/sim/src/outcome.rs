@@ -20,6 +20,8 @@ pub struct Outcome {
     pub regions: u64,
     /// What was planted in the server.
     pub plant: Plant,
+    /// The operator events that were planned, by name. `faults` counts those that took effect.
+    pub events: Vec<String>,
     /// Whether the checker passes it and nothing else went wrong.
     pub pass: bool,
     /// Why it does not pass, one reason a line.
@@ -69,6 +71,7 @@ pub(crate) fn judge(spec: &Spec, raw: Raw, begun: Instant) -> Result<Outcome> {
         seed: spec.seed,
         regions: spec.regions,
         plant: spec.plant,
+        events: spec.events.iter().map(ToString::to_string).collect(),
         pass,
         reasons,
         anomalies: report.totals().into_iter().map(|(kind, count)| (kind.name().to_owned(), count)).collect(),
@@ -106,6 +109,7 @@ impl Outcome {
             seed: spec.seed,
             regions: spec.regions,
             plant: spec.plant,
+            events: spec.events.iter().map(ToString::to_string).collect(),
             pass: false,
             reasons: vec![why],
             anomalies: BTreeMap::new(),
@@ -136,6 +140,9 @@ impl Outcome {
         }
         if self.plant != Plant::None {
             more.push_str(&format!(" --plant {}", self.plant));
+        }
+        if !self.events.is_empty() {
+            more.push_str(&format!(" --events {}", self.events.join(",")));
         }
         format!("cargo run -p meridian-sim -- --seed {seed}{more} --trace seed-{seed}.trace")
     }

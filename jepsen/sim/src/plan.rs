@@ -139,7 +139,7 @@ fn some_node(chance: &mut Chance) -> usize {
     chance.between(0, NODES as u64 - 1) as usize
 }
 
-fn draw_network(chance: &mut Chance) -> Fault {
+pub(crate) fn draw_network(chance: &mut Chance) -> Fault {
     let node = some_node(chance);
     let other = (node + chance.between(1, NODES as u64 - 1) as usize) % NODES;
     let clients_too = chance.percent(50);
@@ -153,7 +153,7 @@ fn draw_network(chance: &mut Chance) -> Fault {
     }
 }
 
-fn draw_node(chance: &mut Chance, wiped: &mut bool) -> Fault {
+pub(crate) fn draw_node(chance: &mut Chance, wiped: &mut bool) -> Fault {
     let node = some_node(chance);
     let all: Vec<usize> = (0..NODES).collect();
     let two: Vec<usize> = all.iter().copied().filter(|other| *other != node).collect();
@@ -170,7 +170,7 @@ fn draw_node(chance: &mut Chance, wiped: &mut bool) -> Fault {
     }
 }
 
-fn draw_clock(chance: &mut Chance) -> Fault {
+pub(crate) fn draw_clock(chance: &mut Chance) -> Fault {
     const HOUR_MS: i64 = 3_600_000;
     let by_ms = chance.pick(&[-HOUR_MS, HOUR_MS, 24 * HOUR_MS, 365 * 24 * HOUR_MS]);
     Fault::ClockJump { node: some_node(chance), by_ms }

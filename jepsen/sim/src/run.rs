@@ -8,11 +8,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow};
 use meridian_history::{Header, Memory, Recorder};
+use meridian_scenario::Event as OperatorEvent;
 use turmoil::Sim;
 
 use crate::course::{LONGEST, drive};
 use crate::nemesis::Nemesis;
 use crate::node::{Machine, Site};
+use crate::operators::{Executor, Setting};
 use crate::outcome::Outcome;
 use crate::plan::{BOSS, CLIENTS, HOSTS, NODES, Plan};
 use crate::plant::Plant;
@@ -36,6 +38,8 @@ pub struct Spec {
     pub seconds: u64,
     /// A fault in the server itself, for runs that must fail.
     pub plant: Plant,
+    /// Operator events, in order. With any, the work lasts until they are over, whatever `seconds` says.
+    pub events: Vec<OperatorEvent>,
     /// Where the trace goes as text, beside its hash.
     pub trace: Option<PathBuf>,
     /// Where the history goes.
@@ -50,12 +54,25 @@ impl Spec {
 
     /// A run of a correct server.
     pub fn new(seed: u64) -> Self {
-        Self { seed, regions: 1, seconds: Self::SECONDS, plant: Plant::None, trace: None, history: None }
+        Self {
+            seed,
+            regions: 1,
+            seconds: Self::SECONDS,
+            plant: Plant::None,
+            events: Vec::new(),
+            trace: None,
+            history: None,
+        }
     }
 
     /// A run of several regions, shorter, since there is more of it.
     pub fn of_regions(seed: u64, regions: u64) -> Self {
         Self { regions, seconds: Self::SECONDS_OF_REGIONS, ..Self::new(seed) }
+    }
+
+    /// A run of one or two regions with the operator events that the seed chooses.
+    pub fn of_operators(seed: u64, regions: u64) -> Self {
+        Self { regions, events: OperatorEvent::draw(seed, regions as usize), ..Self::new(seed) }
     }
 
     /// The same run with a fault in the server.
@@ -88,6 +105,10 @@ pub(crate) struct Raw {
 #[allow(clippy::disallowed_methods, reason = "how long a run takes in the real world is one of its figures")]
 pub fn run(spec: &Spec) -> Result<Outcome> {
     let begun = std::time::Instant::now();
+    if spec.regions > 1 && !spec.events.is_empty() {
+        return apart(spec, regions::operate)
+            .map(|outcome| Outcome { wall_time: begun.elapsed(), ..outcome });
+    }
     if spec.regions > 1 {
         return Ok(apart(spec, regions::simulate)?.judge(spec, begun));
     }
@@ -126,8 +147,26 @@ fn in_its_world<T>(spec: &Spec, simulate: fn(&Spec, Arc<Trace>) -> Result<T>) ->
 }
 
 fn simulate(spec: &Spec, trace: Arc<Trace>) -> Result<Raw> {
-    let plan = Arc::new(Plan::of(spec.seed, spec.seconds * 1_000, spec.plant));
-    Run::new(plan, trace)?.finish()
+    let plan = Plan::of(spec.seed, spec.seconds * 1_000, spec.plant);
+    if spec.events.is_empty() {
+        return Run::new(Arc::new(plan), trace)?.finish();
+    }
+    let mut run = Run::new(
+        Arc::new(Plan { faults: Vec::new(), work_ms: u64::MAX, pace_ms: 4 * plan.pace_ms, ..plan }),
+        trace,
+    )?;
+    let setting = Setting {
+        seed: spec.seed,
+        events: spec.events.clone(),
+        hosts: HOSTS.map(str::to_owned).to_vec(),
+        machines: run.machines.clone(),
+        latency_ms: run.scene.plan.latency_ms,
+        recorder: run.scene.clients.recorder.clone(),
+        trace: Arc::clone(&run.scene.trace),
+        course: Arc::clone(&run.scene.course),
+    };
+    run.operator = Some(Executor::start(&mut run.sim, setting));
+    run.finish()
 }
 
 /// The history's lines, which go into the trace as well.
@@ -152,6 +191,7 @@ struct Run {
     scene: Arc<Scene>,
     machines: Vec<Arc<Machine>>,
     nemesis: Nemesis,
+    operator: Option<Executor>,
     history: Memory,
     elections: BTreeSet<(String, u64, u64)>,
 }
@@ -178,25 +218,26 @@ impl Run {
         }
         sim.client(HOSTS[BOSS], supervise(Arc::clone(&scene)));
         let nemesis = Nemesis::new(&plan, machines.clone(), recorder, trace);
-        Ok(Self { sim, scene, machines, nemesis, history, elections: BTreeSet::new() })
+        Ok(Self { sim, scene, machines, nemesis, operator: None, history, elections: BTreeSet::new() })
     }
 
     fn finish(mut self) -> Result<Raw> {
         self.go();
-        let Self { sim, scene, machines, nemesis, history, elections } = self;
+        let Self { sim, scene, machines, nemesis, operator, history, elections } = self;
         let virtual_time = sim.elapsed();
         machines.iter().for_each(|machine| machine.stopped());
         drop(sim);
         scene.clients.recorder.finish()?;
         let (hash, records) = scene.trace.finish();
         let mut faults = nemesis.installed().clone();
+        faults.extend(operator.iter().flat_map(Executor::counts));
         faults.insert("renewal", machines.iter().map(|machine| machine.renewed()).sum());
         Ok(Raw {
             hash,
             records,
             history,
             faults,
-            acked: scene.acked_so_far(),
+            acked: scene.acked_so_far() + operator.as_ref().map_or(0, Executor::acked),
             delivered: scene.delivered_so_far(),
             trimmed: scene.trimmed(),
             expires: scene.plan.expires_soon(),
@@ -207,7 +248,7 @@ impl Run {
     }
 
     fn go(&mut self) {
-        let Self { sim, scene, machines, nemesis, elections, .. } = self;
+        let Self { sim, scene, machines, nemesis, operator, elections, .. } = self;
         let plan = &scene.plan;
         drive(sim, &scene.course, plan.work_ms, |sim, step, at_ms| {
             // A planted lie begins with the work: before it there is nothing to lose but the cluster itself.
@@ -216,6 +257,9 @@ impl Run {
             }
             if let Some(at_ms) = at_ms {
                 nemesis.act(sim, at_ms);
+            }
+            if let Some(operator) = operator {
+                operator.act(sim);
             }
             if step % LOOK_EVERY == 0 {
                 look_who_leads(machines, elections);

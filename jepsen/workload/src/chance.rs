@@ -44,6 +44,13 @@ impl Chance {
         choices[self.between(0, choices.len().saturating_sub(1) as u64) as usize]
     }
 
+    /// Puts the items into a random order.
+    pub fn shuffle<T>(&mut self, items: &mut [T]) {
+        for last in (1..items.len()).rev() {
+            items.swap(last, self.between(0, last as u64) as usize);
+        }
+    }
+
     /// Letters that do not compress to nothing.
     pub fn text(&mut self, bytes: usize) -> String {
         (0..bytes).map(|_| char::from(b'a' + (self.between(0, 25) as u8))).collect()

@@ -8,6 +8,7 @@
 
 mod administer;
 mod bounds;
+mod caller;
 mod chance;
 mod follow;
 mod once;
@@ -24,6 +25,7 @@ mod wire_producer;
 
 pub use administer::administer;
 pub use bounds::{Whose, log, probe};
+pub use caller::Caller;
 pub use chance::Chance;
 pub use follow::follow;
 pub use pages::{Pager, read_pages};

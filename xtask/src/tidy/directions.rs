@@ -59,6 +59,10 @@ const ALLOWED: &[Permission] = &[
     ("meridian-checker", &["meridian-history"]),
     ("meridian-workload", &["meridian-model", "meridian-proto", "meridian-sdk", "meridian-history"]),
     (
+        "meridian-scenario",
+        &["meridian-proto", "meridian-sdk", "meridian-history", "meridian-checker", "meridian-workload"],
+    ),
+    (
         "meridian-harness",
         &[
             "meridian-model",
@@ -67,6 +71,7 @@ const ALLOWED: &[Permission] = &[
             "meridian-history",
             "meridian-checker",
             "meridian-workload",
+            "meridian-scenario",
         ],
     ),
     (
@@ -86,6 +91,7 @@ const ALLOWED: &[Permission] = &[
             "meridian-history",
             "meridian-checker",
             "meridian-workload",
+            "meridian-scenario",
         ],
     ),
     (

@@ -185,6 +185,15 @@ pub struct LogSection {
 }
 
 impl NodeConfig {
+    /// Moves the raft listeners of this node and of all seed nodes to another port.
+    pub(super) fn set_raft_port(&mut self, port: u16) {
+        let seeds = self.cluster.nodes.iter_mut().map(|node| &mut node.raft);
+        for address in seeds.chain([&mut self.listen.raft]) {
+            let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
+            *address = format!("{host}:{port}");
+        }
+    }
+
     /// The configuration of a node of a region with these founders.
     pub fn of(
         member: &Member,
@@ -220,7 +229,7 @@ impl NodeConfig {
                 unsafe_no_sync: setup.unsafe_no_sync,
                 watermark_percent: setup.watermark_percent,
                 cache_bytes: setup.memory.map(|memory| memory.cache_bytes),
-                memtable_bytes: setup.memory.map(|memory| memory.memtable_bytes),
+                memtable_bytes: setup.memory.map(|memory| memory.memtable_bytes).or(setup.memtable_bytes),
             },
             limits: setup.memory.map(|memory| memory.limits),
             log: LogSection { format: "human".into(), level },

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 
 use super::config::NodeConfig;
-use super::process::{Exit, Process, tail};
+use super::process::{Exit, Process, binary, tail};
 use super::setup::{Member, Setup};
 use crate::disk::Disk;
 use crate::{probe, shim, wait};
@@ -22,6 +22,8 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct Node {
     member: Member,
+    config: NodeConfig,
+    program: PathBuf,
     folder: PathBuf,
     netns: Option<PathBuf>,
     env: Vec<(String, String)>,
@@ -52,8 +54,11 @@ impl Node {
         netns: Option<PathBuf>,
         disk: Disk,
     ) -> Result<Self> {
+        let ready_file = folder.join(format!("node-{}.ready.json", member.id));
         let mut node = Self {
             member: member.clone(),
+            config: NodeConfig::of(member, founders, setup, disk.data(), ready_file),
+            program: setup.program.clone().map_or_else(binary, Ok)?,
             folder: folder.to_owned(),
             netns,
             env: vec![("RUST_BACKTRACE".into(), "1".into())],
@@ -63,8 +68,7 @@ impl Node {
             ended_by_us: false,
             starts: 0,
         };
-        let config = NodeConfig::of(member, founders, setup, node.disk.data(), node.file("ready.json"));
-        fs::write(node.file("toml"), toml::to_string(&config)?)?;
+        node.write_config()?;
         if setup.movable_clocks {
             node.set_clock("+0")?;
             let library = probe::faketime_library()?.to_string_lossy().into_owned();
@@ -82,6 +86,26 @@ impl Node {
             node.env.extend([("LD_PRELOAD".into(), library), (shim::LIE_FILE.into(), file)]);
         }
         Ok(node)
+    }
+
+    fn write_config(&self) -> Result<()> {
+        Ok(fs::write(self.file("toml"), toml::to_string(&self.config)?)?)
+    }
+
+    /// The binary that the node runs from its next start on.
+    pub fn set_program(&mut self, program: &Path) {
+        program.clone_into(&mut self.program);
+    }
+
+    /// From its next start on, the node listens for peers on this port and expects the seed nodes there. Returns its new
+    /// peer address.
+    ///
+    /// # Errors
+    /// If the configuration file cannot be written.
+    pub fn set_raft_port(&mut self, port: u16) -> Result<String> {
+        self.config.set_raft_port(port);
+        self.write_config()?;
+        Ok(self.config.listen.raft.clone())
     }
 
     /// From now on every sync of this node says that it is done, and is (or is not); only with syncs that may lie.
@@ -125,7 +149,8 @@ impl Node {
         let (config, log) = (self.file("toml"), self.file("log"));
         self.ended_by_us = false;
         self.starts += 1;
-        self.process = Some(Process::serve(&config, &log, self.netns.as_deref(), &self.env)?);
+        self.process =
+            Some(Process::serve_with(&self.program, &config, &log, self.netns.as_deref(), &self.env)?);
         Ok(())
     }
 

@@ -44,10 +44,23 @@ impl Process {
     /// # Errors
     /// If the program cannot be started.
     pub fn serve(config: &Path, log: &Path, netns: Option<&Path>, env: &[(String, String)]) -> Result<Self> {
+        Self::serve_with(&binary()?, config, log, netns, env)
+    }
+
+    /// The same with another binary than the one under test.
+    ///
+    /// # Errors
+    /// If the program cannot be started.
+    pub fn serve_with(
+        program: &Path,
+        config: &Path,
+        log: &Path,
+        netns: Option<&Path>,
+        env: &[(String, String)],
+    ) -> Result<Self> {
         let out = OpenOptions::new().create(true).append(true).open(log);
         let out = out.with_context(|| format!("opening {}", log.display()))?;
-        let program = binary()?;
-        let mut command = Command::new(&program);
+        let mut command = Command::new(program);
         command.arg("serve").arg("--config").arg(config).process_group(0).stdin(Stdio::null());
         command.stdout(out.try_clone()?).stderr(out).envs(env.iter().map(|(k, v)| (k, v)));
         let netns = netns.map(|file| File::open(file).with_context(|| format!("opening {}", file.display())));

@@ -1,6 +1,7 @@
 //! What a cluster is made of, before it is.
 
 use std::net::Ipv4Addr;
+use std::path::PathBuf;
 
 use super::config::LimitsSection;
 use crate::disk::DiskKind;
@@ -33,6 +34,10 @@ pub struct Setup {
     pub timing: Timing,
     /// The region that the cluster is; none: it is in none.
     pub region: Option<String>,
+    /// The binary that the nodes run at first; none: the one under test.
+    pub program: Option<PathBuf>,
+    /// The size of RocksDB's memtables where `memory` does not set it; none: the node's default.
+    pub memtable_bytes: Option<u64>,
 }
 
 /// Bounds on what a node keeps in memory.
@@ -73,6 +78,8 @@ impl Default for Setup {
             memory: None,
             timing: Timing::Brisk,
             region: None,
+            program: None,
+            memtable_bytes: None,
         }
     }
 }

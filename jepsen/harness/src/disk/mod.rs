@@ -163,6 +163,15 @@ impl Disk {
     }
 }
 
+/// The disk incarnation that a data directory names.
+///
+/// # Errors
+/// If its identity file cannot be read.
+pub fn incarnation(data: &Path) -> Result<String> {
+    let identity: serde_json::Value = serde_json::from_slice(&fs::read(data.join("meridian.json"))?)?;
+    Ok(identity.get("incarnation").context("meridian.json names no incarnation")?.to_string())
+}
+
 /// Bytes of the filesystem that holds a folder, by a column of `df`.
 fn space(folder: &Path, column: &str) -> Result<u64> {
     let column = format!("--output={column}");

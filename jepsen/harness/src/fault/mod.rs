@@ -45,6 +45,11 @@ impl Faults {
         Self { cluster, recorder, counts: Mutex::default() }
     }
 
+    /// The cluster that they act on.
+    pub fn cluster(&self) -> &Arc<Cluster> {
+        &self.cluster
+    }
+
     /// How many of each kind took effect.
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner).clone()

@@ -7,6 +7,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
+use meridian_scenario::Delay;
 
 use namespaces::Namespaces;
 
@@ -71,6 +72,17 @@ impl Network {
             Some(namespaces) => namespaces.cut(cuts),
             None if cuts.is_empty() => Ok(()),
             None => bail!("links on loopback cannot be cut; place the nodes in namespaces"),
+        }
+    }
+
+    /// From now on exactly these directions of the connections to `port` are delayed, and no link is cut.
+    ///
+    /// # Errors
+    /// As [`Network::cut`].
+    pub fn delay(&self, port: u16, delays: &[Delay]) -> Result<()> {
+        match &self.namespaces {
+            Some(namespaces) => namespaces.delay(port, delays),
+            None => bail!("connections on loopback cannot be delayed; place the nodes in namespaces"),
         }
     }
 

@@ -1,8 +1,10 @@
 //! Network namespaces joined by a bridge, and packet filters that cut their links.
 
 use std::fmt::Write;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result};
+use meridian_scenario::{Delay, Direction};
 
 use super::{Cut, Peer, names};
 use crate::{shell, sweep};
@@ -15,11 +17,12 @@ const CHAIN: &str = "MERIDIAN";
 pub(super) struct Namespaces {
     number: u16,
     nodes: u64,
+    retransmits_evenly: AtomicBool,
 }
 
 impl Namespaces {
     pub(super) fn make(number: u16, nodes: u64) -> Result<Self> {
-        let made = Self { number, nodes };
+        let made = Self { number, nodes, retransmits_evenly: AtomicBool::new(false) };
         let bridge = names::bridge(number);
         let clients = names::address(10, number, names::CLIENTS);
         let mut script = format!("link add {bridge} type bridge\n");
@@ -46,6 +49,36 @@ impl Namespaces {
             let mut rules = format!(":{CHAIN} - [0:0]\n");
             for (from, _) in cuts.iter().filter(|(_, to)| *to == node) {
                 let _ = writeln!(rules, "-A {CHAIN} -s {} -j DROP", self.address(*from));
+            }
+            self.filter(node, &rules)?;
+        }
+        Ok(())
+    }
+
+    /// Drops the segments that carry data in one direction, which TCP sends again once the rule is gone. Bare
+    /// acknowledgements pass, so that the other direction keeps flowing.
+    pub(super) fn delay(&self, port: u16, delays: &[Delay]) -> Result<()> {
+        if !self.retransmits_evenly.swap(true, Ordering::Relaxed) {
+            // With exponential backoff, a delay would last up to twice as long as its rule.
+            let linear = "echo 1 > /proc/sys/net/ipv4/tcp_thin_linear_timeouts";
+            for node in 1..=self.nodes {
+                shell::feed_within(&names::namespace_file(self.number, node), "sh", &["-c", linear], "")?;
+            }
+        }
+        for node in 1..=self.nodes {
+            let mut rules = format!(":{CHAIN} - [0:0]\n");
+            for delay in delays {
+                let (from, to, side) = match delay.direction {
+                    Direction::Requests => (delay.dialer, delay.listener, "--dport"),
+                    Direction::Responses => (delay.listener, delay.dialer, "--sport"),
+                };
+                if to == node {
+                    let from = self.address(Peer::Node(from));
+                    let _ = writeln!(
+                        rules,
+                        "-A {CHAIN} -s {from} -p tcp {side} {port} --tcp-flags PSH PSH -j DROP"
+                    );
+                }
             }
             self.filter(node, &rules)?;
         }

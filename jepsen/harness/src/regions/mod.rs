@@ -53,12 +53,7 @@ impl Regions {
         let mut wires = BTreeMap::new();
         for from in clusters.keys() {
             for (to, cluster) in clusters.iter().filter(|(to, _)| *to != from) {
-                let mut laid = Vec::new();
-                for node in cluster.ids() {
-                    let address: Ipv4Addr = cluster.network().address(node);
-                    laid.push(Wire::to(SocketAddr::new(address.into(), GEO_PORT)).await?);
-                }
-                wires.insert((from.clone(), to.clone()), laid);
+                wires.insert((from.clone(), to.clone()), Self::wires_to(cluster).await?);
             }
         }
         Ok(Self { clusters, wires, is_done: false })
@@ -94,6 +89,16 @@ impl Regions {
     /// If there is none of that name.
     pub fn endpoints(&self, from: &str, to: &str) -> Result<Vec<String>> {
         Ok(self.between(from, to)?.iter().map(|wire| wire.address().to_string()).collect())
+    }
+
+    /// Opens a wire to each node of a region, for another region to use.
+    pub(crate) async fn wires_to(cluster: &Cluster) -> Result<Vec<Wire>> {
+        let mut wires = Vec::new();
+        for node in cluster.ids() {
+            let address: Ipv4Addr = cluster.network().address(node);
+            wires.push(Wire::to(SocketAddr::new(address.into(), GEO_PORT)).await?);
+        }
+        Ok(wires)
     }
 
     /// Makes the wires from one region to another otherwise.

@@ -7,6 +7,7 @@ mod damage;
 mod lost_region;
 mod membership;
 mod moving;
+mod operators;
 mod overload;
 mod parted;
 mod partitions;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
+use meridian_scenario::Event;
 use meridian_sim::{Outcome, Plant, Spec, run, sweep};
 
 /// Runs a simulated region from a seed, or from many, and has its history judged.
@@ -25,9 +26,15 @@ struct Args {
     /// Virtual seconds of work under faults: 15, of several regions 8, unless said otherwise.
     #[arg(long)]
     seconds: Option<u64>,
-    /// How long a seed may take in the real world.
-    #[arg(long, default_value_t = 120)]
-    wall_seconds_max: u64,
+    /// Perform the operator events that the seed chooses, in one region or two.
+    #[arg(long, conflicts_with = "events")]
+    operators: bool,
+    /// Perform these operator events, in order.
+    #[arg(long, value_delimiter = ',')]
+    events: Vec<Event>,
+    /// How long a seed may take in the real world, in seconds: 120, with operator events 600, unless said otherwise.
+    #[arg(long)]
+    wall_seconds_max: Option<u64>,
     /// Write the trace as text.
     #[arg(long, conflicts_with = "seeds")]
     trace: Option<PathBuf>,
@@ -61,7 +68,9 @@ fn main() -> Result<ExitCode> {
     let args = Args::parse();
     let spec = |seed| {
         let usual = if args.regions > 1 { Spec::of_regions(seed, args.regions) } else { Spec::new(seed) };
-        Spec { seconds: args.seconds.unwrap_or(usual.seconds), ..usual }.planting(args.plant)
+        let events =
+            if args.operators { Spec::of_operators(seed, args.regions).events } else { args.events.clone() };
+        Spec { seconds: args.seconds.unwrap_or(usual.seconds), events, ..usual }.planting(args.plant)
     };
     if let Some(seeds) = args.seeds.clone() {
         println!("{}", Outcome::table_head());
@@ -70,8 +79,13 @@ fn main() -> Result<ExitCode> {
         println!("\n{summary}");
         return Ok(ExitCode::from(u8::from(summary.failed > 0)));
     }
-    end_by_itself(Duration::from_secs(args.wall_seconds_max));
-    let spec = Spec { trace: args.trace, history: args.history, ..spec(args.seed.unwrap_or_default()) };
+    let spec = Spec {
+        trace: args.trace.clone(),
+        history: args.history.clone(),
+        ..spec(args.seed.unwrap_or_default())
+    };
+    let usual_seconds_max = if spec.events.is_empty() { 120 } else { 600 };
+    end_by_itself(Duration::from_secs(args.wall_seconds_max.unwrap_or(usual_seconds_max)));
     let outcome = run(&spec)?;
     if args.json {
         println!("{}", serde_json::to_string(&outcome)?);

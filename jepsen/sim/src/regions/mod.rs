@@ -2,6 +2,7 @@
 //! leaders and whole regions die. In the end every replica of every region has everything once, in order (GEO-1 to GEO-3).
 
 mod nemesis;
+mod operated;
 mod people;
 mod plan;
 mod reading;
@@ -22,6 +23,7 @@ use crate::plant::Plant;
 use crate::run::{LOOK_EVERY, Spec, look_who_leads, world};
 use crate::trace::Trace;
 use nemesis::Nemesis;
+pub(crate) use operated::operate;
 use plan::Plan;
 use scene::Scene;
 
@@ -110,6 +112,7 @@ impl Seen {
             seed: spec.seed,
             regions: spec.regions,
             plant: spec.plant,
+            events: Vec::new(),
             pass,
             reasons,
             anomalies,

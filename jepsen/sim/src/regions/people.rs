@@ -82,7 +82,7 @@ pub(super) async fn supervise(scene: Arc<Scene>) -> turmoil::Result {
 }
 
 /// Links each region with each other one, and waits until a topic of the first one is in all of them.
-async fn link(scene: &Scene, clients: &[Client]) {
+pub(super) async fn link(scene: &Scene, clients: &[Client]) {
     let plan = &scene.plan;
     let all: Vec<Name> = (0..plan.regions).map(|region| plan.region(region)).collect();
     for (here, client) in clients.iter().enumerate() {

@@ -19,7 +19,7 @@ pub(super) const TOPIC: &str = "shared";
 pub(super) struct Scene {
     pub(super) plan: Plan,
     pub(super) trace: Arc<Trace>,
-    pub(super) course: Course,
+    pub(super) course: Arc<Course>,
     acked: Mutex<Vec<Record>>,
     read: Mutex<BTreeMap<String, Vec<Record>>>,
 }
@@ -27,7 +27,7 @@ pub(super) struct Scene {
 impl Scene {
     pub(super) fn new(plan: Plan, trace: Arc<Trace>) -> Arc<Self> {
         let (acked, read) = (Mutex::default(), Mutex::default());
-        Arc::new(Self { plan, trace, course: Course::default(), acked, read })
+        Arc::new(Self { plan, trace, course: Arc::default(), acked, read })
     }
 
     pub(super) fn chance(&self, label: &str) -> Chance {

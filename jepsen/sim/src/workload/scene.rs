@@ -45,7 +45,7 @@ pub(crate) struct Scene {
     /// Who consumes what they publish.
     pub(super) consumers: Option<Consumers>,
     pub(crate) trace: Arc<Trace>,
-    pub(crate) course: Course,
+    pub(crate) course: Arc<Course>,
     trimmed: AtomicU64,
 }
 
@@ -58,7 +58,7 @@ impl Scene {
             clients: Arc::new(clients),
             consumers,
             trace,
-            course: Course::default(),
+            course: Arc::default(),
             trimmed: AtomicU64::new(0),
         })
     }

@@ -3,5 +3,6 @@
 mod asked;
 mod determinism;
 mod linked_regions;
+mod operators;
 mod planted;
 mod seeds;
