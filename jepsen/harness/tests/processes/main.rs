@@ -20,4 +20,5 @@ mod residency;
 mod restored;
 mod retention;
 mod sweep;
+mod upgrade;
 mod waiting;

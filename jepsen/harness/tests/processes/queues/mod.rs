@@ -2,7 +2,7 @@
 //! consumed: nothing is lost, nothing that was settled comes again, what nobody can use is a dead letter exactly once,
 //! and everything is settled in the end (SUB-1 to SUB-6).
 
-mod consumers;
+pub(crate) mod consumers;
 mod figures;
 
 use std::time::{Duration, Instant};
@@ -19,11 +19,11 @@ use meridian_sdk::Retention;
 use consumers::Consumers;
 use figures::Figures;
 
-const TOPIC: &str = "jobs";
+pub(crate) const TOPIC: &str = "jobs";
 /// Where messages go that failed [`ATTEMPTS`] times.
-const LETTERS: &str = "dead-jobs";
+pub(crate) const LETTERS: &str = "dead-jobs";
 const ATTEMPTS: u32 = 3;
-const PARTITIONS: u32 = 3;
+pub(crate) const PARTITIONS: u32 = 3;
 const CATCH_UP: Duration = Duration::from_secs(30);
 /// Longer than an election: what consumers can go on with during a fault has gone on by then.
 const GO_ON_MAX: Duration = Duration::from_secs(3);
