@@ -222,7 +222,7 @@ impl SubscribeService for Subscribe {
     ) -> Result<Response<AcknowledgeResponse>, Status> {
         let may_forward = !is_forwarded(&request);
         let AcknowledgeRequest { topic, subscription, ack_ids } = request.into_inner();
-        let (topic, verdict) = (topic_name(&topic)?, Verdict::Ack);
+        let verdict = Verdict::Ack;
         let refused =
             Settling { service: self, verdict, topic, subscription, may_forward }.run(&ack_ids).await?;
         Ok(Response::new(AcknowledgeResponse { refused }))
@@ -235,7 +235,6 @@ impl SubscribeService for Subscribe {
         let may_forward = !is_forwarded(&request);
         let ModifyDeadlineRequest { topic, subscription, ack_ids, nack } = request.into_inner();
         let verdict = if nack { Verdict::Nack } else { Verdict::Extend };
-        let topic = topic_name(&topic)?;
         let refused =
             Settling { service: self, verdict, topic, subscription, may_forward }.run(&ack_ids).await?;
         Ok(Response::new(ModifyDeadlineResponse { refused }))

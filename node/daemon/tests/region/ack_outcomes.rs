@@ -118,3 +118,20 @@ async fn id_is_refused_under_another_topic_or_subscription() {
     assert_eq!(stored(&client).await, (1, 0));
     assert_eq!(reasons(client.acknowledge(JOBS, NAME, ids).await), [None]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ack_that_names_no_topic_or_subscription_is_accepted() {
+    use meridian_proto::v1::AcknowledgeRequest;
+    use meridian_proto::v1::subscribe_service_client::SubscribeServiceClient;
+
+    let (region, client) = jobs(unlimited(), 2).await;
+    let ack_ids = ids(&queue::pull(&at_node(&region, 1), JOBS, 2).await);
+    for node in [2, 1] {
+        let address = format!("http://{}", region.address(node));
+        let mut plain = SubscribeServiceClient::connect(address).await.expect("connects");
+        let request = AcknowledgeRequest { ack_ids: ack_ids.clone(), ..Default::default() };
+        let refused = plain.acknowledge(request).await.expect("answered").into_inner().refused;
+        assert!(refused.is_empty(), "at node {node}: {refused:?}");
+    }
+    assert_eq!(stored(&client).await, (0, 0));
+}

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use meridian_model::{NodeId, TopicName};
 use meridian_proto::internal::SettledMessages;
+use meridian_proto::requests::topic_name;
 use meridian_proto::v1::subscribe_service_client::SubscribeServiceClient;
 use meridian_proto::v1::{AcknowledgeRequest, DeliveredRange, ErrorReason, Failure, ModifyDeadlineRequest};
 
@@ -26,11 +27,15 @@ const FORWARD_MAX: Duration = Duration::from_secs(10);
 /// The ids that are refused. All others took effect.
 type Refused = BTreeMap<AckId, Failure>;
 
+/// The topic and the subscription that a call names.
+type Named = (TopicName, Scope);
+
 /// One call.
 pub(in crate::services) struct Settling<'a> {
     pub(in crate::services) service: &'a Subscribe,
     pub(in crate::services) verdict: Verdict,
-    pub(in crate::services) topic: TopicName,
+    /// As the request names them. If either is empty, the ids are not checked against them: release 0.1 ignored both.
+    pub(in crate::services) topic: String,
     pub(in crate::services) subscription: String,
     pub(in crate::services) may_forward: bool,
 }
@@ -47,15 +52,15 @@ impl Settling<'_> {
         let (mut by_node, mut refused) = (BTreeMap::<NodeId, Vec<AckId>>::new(), Refused::new());
         // An id that is named twice takes effect once.
         for id in ids.iter().flatten().copied().collect::<BTreeSet<_>>() {
-            if id.is_outside(scope) {
-                let (topic, name) = (&self.topic, &self.subscription);
+            if let Some((topic, _)) = scope.as_ref().filter(|(_, scope)| id.is_outside(*scope)) {
+                let name = &self.subscription;
                 let why = format!("not an id that Pull gave out for subscription {name:?} of topic {topic}");
                 refused.insert(id, Failure::invalid("ack_ids", why));
             } else {
                 by_node.entry(id.node).or_default().push(id);
             }
         }
-        let at_nodes = by_node.into_iter().map(|(node, ids)| self.at_node(node, scope, ids));
+        let at_nodes = by_node.into_iter().map(|(node, ids)| self.at_node(node, scope.as_ref(), ids));
         refused.extend(join_all(at_nodes).await.into_iter().flatten());
         let outcome = |id: &Option<AckId>| match id {
             Some(id) => refused.get(id).cloned(),
@@ -65,16 +70,21 @@ impl Settling<'_> {
     }
 
     /// The subscription that the call names. An id outside of it may be of a later life that this node has not heard of.
-    async fn scope(&self, ids: &[Option<AckId>]) -> Result<Scope, Failure> {
-        let (scope, _) = self.service.find(&self.topic, &self.subscription).await?;
+    async fn scope(&self, ids: &[Option<AckId>]) -> Result<Option<Named>, Failure> {
+        if self.topic.is_empty() || self.subscription.is_empty() {
+            return Ok(None);
+        }
+        let topic = topic_name(&self.topic)?;
+        let (scope, _) = self.service.find(&topic, &self.subscription).await?;
         if !ids.iter().flatten().any(|id| id.is_outside(scope)) {
-            return Ok(scope);
+            return Ok(Some((topic, scope)));
         }
         catch_up(&self.service.ways.routing.control).await?;
-        Ok(self.service.find(&self.topic, &self.subscription).await?.0)
+        let (scope, _) = self.service.find(&topic, &self.subscription).await?;
+        Ok(Some((topic, scope)))
     }
 
-    async fn at_node(&self, node: NodeId, scope: Scope, ids: Vec<AckId>) -> Refused {
+    async fn at_node(&self, node: NodeId, named: Option<&Named>, ids: Vec<AckId>) -> Refused {
         let refused: Refused = if node == self.service.ways.links.own() {
             let orders = ids.iter().map(|id| self.service.pullers.order(self.verdict, *id));
             let outcomes = join_all(orders).await;
@@ -85,9 +95,13 @@ impl Settling<'_> {
                 Err(failure) => ids.into_iter().map(|id| (id, failure.clone())).collect(),
             }
         };
-        match self.verdict {
-            Verdict::Ack => self.verify(scope, refused).await,
-            Verdict::Nack | Verdict::Extend => refused,
+        match (self.verdict, named) {
+            (Verdict::Ack, Some(named)) => self.verify(named, refused).await,
+            (Verdict::Ack, None) => {
+                let recent = self.service.pullers.acked.lock();
+                refused.into_iter().filter(|(id, _)| !recent.contains(id)).collect()
+            }
+            (Verdict::Nack | Verdict::Extend, _) => refused,
         }
     }
 
@@ -99,7 +113,7 @@ impl Settling<'_> {
         };
         let channel = self.service.ways.links.channel(node).ok().filter(|_| self.may_forward);
         let mut client = SubscribeServiceClient::new(channel.ok_or_else(unreachable)?);
-        let (topic, subscription) = (self.topic.resource(), self.subscription.clone());
+        let (topic, subscription) = (self.topic.clone(), self.subscription.clone());
         let (verdict, ack_ids) = (self.verdict, ids.iter().map(AckId::encode).collect());
         let call = async move {
             if verdict == Verdict::Ack {
@@ -125,7 +139,7 @@ impl Settling<'_> {
     }
 
     /// Compares refused acks with what the partitions have stored: they may be repetitions, or their answer was lost.
-    async fn verify(&self, scope: Scope, refused: Refused) -> Refused {
+    async fn verify(&self, named: &Named, refused: Refused) -> Refused {
         let (checked, mut left): (Refused, Refused) =
             refused.into_iter().partition(|(id, _)| id.has_checksum());
         let mut by_partition = BTreeMap::<u32, Vec<(AckId, Failure)>>::new();
@@ -133,15 +147,19 @@ impl Settling<'_> {
             by_partition.entry(id.partition).or_default().push((id, failure));
         }
         let partitions =
-            by_partition.into_iter().map(|(partition, acks)| self.verify_in(scope, partition, acks));
+            by_partition.into_iter().map(|(partition, acks)| self.verify_in(named, partition, acks));
         left.extend(join_all(partitions).await.into_iter().flatten());
         left
     }
 
-    async fn verify_in(&self, scope: Scope, partition: u32, acks: Vec<(AckId, Failure)>) -> Refused {
+    async fn verify_in(
+        &self,
+        (topic, scope): &Named,
+        partition: u32,
+        acks: Vec<(AckId, Failure)>,
+    ) -> Refused {
         let messages: Vec<DeliveredRange> = acks.iter().map(|(id, _)| id.range()).collect();
-        let stored =
-            self.service.standings.settled(&self.topic, partition, scope.subscription, &messages).await;
+        let stored = self.service.standings.settled(topic, partition, scope.subscription, &messages).await;
         let recent = self.service.pullers.acked.lock();
         let outcomes = acks.into_iter().enumerate().filter_map(|(index, (id, refusal))| {
             let was_acked = recent.contains(&id);
