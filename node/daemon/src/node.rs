@@ -176,6 +176,18 @@ async fn load_tls(config: &Config, own: NodeId) -> Result<Option<Arc<Tls>>, TlsE
     loading.await.map_err(|error| TlsError::Unfit(error.to_string()))?.map(Some)
 }
 
+/// The connections to the other nodes, none of them open yet. `address` is where they reach this one.
+fn peer_links(config: &Config, parts: &NodeParts, tls: Option<&Arc<Tls>>, address: &str) -> Arc<Links> {
+    let own = NodeId(config.node.id);
+    let secured = tls.map(|tls| Arc::new(TlsDial::new(Arc::clone(tls) as _)) as Arc<dyn Dial>);
+    let dial = secured.unwrap_or_else(|| Arc::clone(&parts.dial));
+    let book = founders(config);
+    book.set(own, address);
+    let clocks = ClockBook::new(own, Arc::clone(&parts.clock));
+    let signs = Signs::new(config.timing().silence_max());
+    Links::new(own, dial, book, clocks, signs, Pace::new(config.membership.move_bytes_per_second))
+}
+
 fn group_parts(
     config: &Config,
     writer: WriterHandle,
@@ -216,19 +228,12 @@ impl Node {
         let admin = listeners.admin.as_ref().map(|bound| bound.address.clone());
         let bound = BoundAddresses::from(&listeners);
         let Advertised { addresses, geo } = advertised::of(&config, bound).await?;
-        let dialed = Arc::clone(&parts.dial);
-        let secured = tls.as_ref().map(|tls| Arc::new(TlsDial::new(Arc::clone(tls) as _)) as Arc<dyn Dial>);
-        let dial = secured.unwrap_or(parts.dial);
+        let links = peer_links(&config, &parts, tls.as_ref(), &addresses.raft);
+        let fence = Fence::load(&parts.disk).await.map_err(NodeError::Control)?;
+        links.addresses().fence(fence.lives.keys().copied().collect());
+        let (clocks, signs) = (Arc::clone(links.clocks()), Arc::clone(links.signs()));
         let format = StorageFormat::open(parts.disk.clone(), parts.watched_folder.clone()).await?;
         writer_thread::start(parts.writer, parts.writer_thread).map_err(NodeError::Control)?;
-        let clocks = ClockBook::new(own, Arc::clone(&parts.clock));
-        let book = founders(&config);
-        book.set(own, &addresses.raft);
-        let fence = Fence::load(&parts.disk).await.map_err(NodeError::Control)?;
-        book.fence(fence.lives.keys().copied().collect());
-        let signs = Signs::new(config.timing().silence_max());
-        let pace = Pace::new(config.membership.move_bytes_per_second);
-        let links = Links::new(own, dial, book, Arc::clone(&clocks), Arc::clone(&signs), pace);
         let (writer, disk) = (parts.writes.clone(), parts.disk.clone());
         let group_parts = group_parts(&config, writer, disk, Arc::clone(&links), Arc::clone(&clocks));
         let (registry, comparison) = (Arc::<Registry>::default(), Arc::<Comparison>::default());
@@ -251,7 +256,7 @@ impl Node {
             comparison: Arc::clone(&comparison),
             destinations: Arc::new(Shipped::new(&control, &registry, links_at_work.subscribe())),
             links_at_work,
-            dial: dialed,
+            dial: parts.dial,
             waits: Arc::default(),
             publishing: Arc::default(),
             authentication: parts.authentication,

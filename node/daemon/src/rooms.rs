@@ -120,6 +120,26 @@ impl Rooms {
         Arc::new(Routing::new(self.own, control, registry, clocks, signs))
     }
 
+    fn producers(&self, routing: &Arc<Routing>) -> Arc<Producers> {
+        Arc::new(Producers {
+            routing: Arc::clone(routing),
+            control: Arc::clone(&self.control),
+            registry: Arc::clone(&self.registry),
+            links: Arc::clone(&self.links),
+        })
+    }
+
+    fn read(
+        &self,
+        routing: &Arc<Routing>,
+        forwarder: Arc<Forwarder>,
+        pages: Pages,
+    ) -> ReadServiceServer<Read> {
+        let (registry, routing) = (Arc::clone(&self.registry), Arc::clone(routing));
+        ReadServiceServer::new(Read { registry, routing, forwarder, pages })
+            .max_encoding_message_size(RESPONSE_BYTES_MAX)
+    }
+
     fn publish(
         &self,
         routing: &Arc<Routing>,
@@ -278,25 +298,14 @@ impl Rooms {
     pub(crate) fn serve(&self, listeners: Listeners, life: &Life) -> Vec<JoinHandle<()>> {
         let routing = self.routing();
         let forwarder = Arc::new(Forwarder { links: Arc::clone(&self.links) });
-        let producers = Arc::new(Producers {
-            routing: Arc::clone(&routing),
-            control: Arc::clone(&self.control),
-            registry: Arc::clone(&self.registry),
-            links: Arc::clone(&self.links),
-        });
+        let producers = self.producers(&routing);
         let publish = self.publish(&routing, &producers, &forwarder);
         let room = self.dispatch_room();
         let dead_letters = self.dead_letters(&publish, &room);
         let publish = PublishServiceServer::new(publish).max_decoding_message_size(RPC_BYTES_MAX);
         let regions = self.regions(&routing, &forwarder);
         let pages = Pages::new(self.config.limits.reading_bytes);
-        let read = ReadServiceServer::new(Read {
-            registry: Arc::clone(&self.registry),
-            routing: Arc::clone(&routing),
-            forwarder,
-            pages: pages.clone(),
-        })
-        .max_encoding_message_size(RESPONSE_BYTES_MAX);
+        let read = self.read(&routing, forwarder, pages.clone());
         let standings = self.standings(&routing, &room);
         let subscribe = self.subscribe(&standings, pages);
         let idle =
