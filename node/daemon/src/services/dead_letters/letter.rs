@@ -45,8 +45,7 @@ impl Letter {
         let found = found.and_then(|mut one| one.pop().ok_or(BatchError::Body("it has fewer messages")));
         let message = found.unwrap_or_else(|error| without_content(&Message::default(), &error));
         let own = Times { deliver_at: whole.header().deliver_at, expire_at: whole.header().expire_at };
-        let policy = outbox.group.view().partition(|machine| machine.policy().delivery).unwrap_or_default();
-        let expiry = match policy.expire_at(own, stored.appended_at) {
+        let expiry = match route.source_delivery.expire_at(own, stored.appended_at) {
             UnixMs(0) => Expiry::Never,
             at if at == own.expire_at => Expiry::Own(at),
             at => Expiry::Inherited(at),

@@ -1,6 +1,7 @@
 //! Resolves the destination of an outbox to a topic and a partition.
 
 use meridian_machine::control::{ControlMachine, Subscription};
+use meridian_model::topology::DeliveryPolicy;
 use meridian_model::{Region, TopicName};
 
 use super::Outbox;
@@ -16,6 +17,8 @@ pub(super) struct Route {
     pub(super) attempts: u32,
     /// Not to be delivered before so many milliseconds from now. `None`: nobody tries it again.
     pub(super) retry_after_ms: Option<u64>,
+    /// From the control state, because a partition learns of a new TTL a moment later.
+    pub(super) source_delivery: DeliveryPolicy,
     /// The TTL of the destination, in milliseconds.
     pub(super) to_ttl_ms: Option<u64>,
     /// The source is a retry topic: letters say already where they are from.
@@ -45,6 +48,7 @@ pub(super) fn route(machine: &ControlMachine, outbox: &Outbox) -> Option<Route> 
         to_partition: to_partition as u32,
         attempts,
         retry_after_ms: is_retry_topic(machine, subscription, &to.name).then_some(delay_ms),
+        source_delivery: machine.delivery(&topic.name),
         to_ttl_ms: delivery.ttl_ms,
         was_retried: settings.retry.as_ref() == Some(&topic.name),
     })
