@@ -85,6 +85,8 @@ const OF_OPERATORS: &[Kind] = plain!(admin, "meridian.admin.v1":
     DrainNodeRequest,
     DecommissionNodeRequest,
     GetClusterRequest,
+    GetUpgradeStatusRequest,
+    FinalizeUpgradeRequest,
     GetSubscriptionRequest,
     ListSubscriptionsRequest,
     DeleteSubscriptionRequest,
