@@ -123,3 +123,9 @@ fn delays_hold(eu: &Region, data: &Path) {
 fn regions_of_format_2_open_whole_and_can_be_finalized() {
     opens_whole(2);
 }
+
+/// Salted journal records, topic ids and deletion records.
+#[test]
+fn regions_of_format_3_open_whole() {
+    opens_whole(3);
+}
