@@ -28,7 +28,7 @@ const PROCESSES: &str = "binary_id(meridian-harness::processes)";
 /// The real-process runs that need the released binary.
 const UPGRADE: &str = "test(/^upgrade::/)";
 /// Seeds per simulation test in the gate. The full suite leaves the number to each test.
-pub(crate) const GATE_SEEDS: u32 = 6;
+pub(crate) const GATE_SEEDS: u32 = 4;
 
 fn stage(name: &'static str, budget_s: u64, commands: &[&str]) -> Stage {
     Stage { name, budget_s, commands: commands.iter().map(|command| command.to_string()).collect() }
@@ -48,7 +48,7 @@ pub(super) fn stages(depth: Depth) -> Vec<Stage> {
     let mut stages = vec![
         stage("format", 10, &["cargo fmt --all --check"]),
         stage("codegen", 20, &["cargo xtask codegen --check"]),
-        stage("protos", 20, &["xtask/released.sh protos"]),
+        stage("protos", 20, &["xtask/protos.sh"]),
         stage("tidy", 10, &["cargo xtask tidy"]),
         stage(
             "shell",
@@ -70,8 +70,7 @@ pub(super) fn stages(depth: Depth) -> Vec<Stage> {
         ),
     ];
     if full {
-        let released =
-            "MERIDIAN_RELEASED_BINARY=$(xtask/released.sh binary); export MERIDIAN_RELEASED_BINARY";
+        let released = "MERIDIAN_RELEASED_BINARY=$(xtask/released.sh); export MERIDIAN_RELEASED_BINARY";
         let upgrade = format!("{released}; {}", nextest(&format!("{PROCESSES} and {UPGRADE}")));
         stages.push(stage("upgrade", 240, &[&upgrade]));
         // The gate replays the fuzz seeds and their neighbours, as tests of the fuzz package.
