@@ -1,7 +1,6 @@
-//! The hash chain of a log: 32 bytes that stand for a whole history (LOG-4, GEO-1).
+//! The hash chain of a log, which summarizes its whole history in 32 bytes (LOG-4, GEO-1).
 //!
-//! Replicas compare their logs by it, and regions what they have of each other's. Every build of every region must
-//! compute the same.
+//! Replicas and regions compare logs by their chains, so every build must compute the same values.
 
 use std::fmt;
 
@@ -9,29 +8,30 @@ use serde::{Deserialize, Serialize};
 
 use crate::{LogId, Offset};
 
-/// What a history hashes to, up to an offset.
+/// The hash of a log's history up to some offset.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Head(pub [u8; 32]);
 
-/// What a batch hashes to: BLAKE3 of its bytes, header included. Computed once, before the batch is proposed.
+/// The BLAKE3 hash of a batch, including its header. It is computed once, before the batch is proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leaf(pub [u8; 32]);
 
 impl Leaf {
-    /// Of the batch as stored.
+    /// Hashes an encoded batch.
     pub fn of(batch: &[u8]) -> Self {
         Self(*blake3::hash(batch).as_bytes())
     }
 }
 
 impl Head {
-    /// Of an empty log: BLAKE3 of its id.
+    /// The head of an empty log: the BLAKE3 hash of its id.
     pub fn initial(log: LogId) -> Self {
         Self(*blake3::hash(&log.0).as_bytes())
     }
 
-    /// After a batch: BLAKE3 of head, offset (u64 little-endian) and leaf.
+    /// The head after appending a batch at offset `base`: the BLAKE3 hash of this head, the offset as a little-endian
+    /// `u64`, and the leaf.
     pub fn after(self, base: Offset, leaf: &Leaf) -> Self {
         let mut input = [0; 72];
         input[..32].copy_from_slice(&self.0);
@@ -53,9 +53,9 @@ impl fmt::Debug for Head {
 mod tests {
     use super::*;
 
-    /// Both regions, and every version of the machine, must agree on these.
+    /// All regions and all releases must agree on these values.
     #[test]
-    fn the_chain_is_the_published_one() {
+    fn chain_matches_its_specification() {
         let log = LogId::from_u128(7);
         let (initial, leaf) = (Head::initial(log), Leaf::of(b"a batch"));
         assert_eq!(initial.0, *blake3::hash(&7u128.to_be_bytes()).as_bytes());

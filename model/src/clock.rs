@@ -1,7 +1,7 @@
-//! Wall-clock time as a port, and the quorum time that protects against a clock that jumps.
+//! The wall clock trait, and quorum time, which protects against a clock that jumps.
 //!
-//! The state machine never reads a clock: the leader stamps each command. What a stamp may be is decided
-//! here, from the clocks that the voters of a group report to each other.
+//! State machines never read a clock; the leader timestamps each command. This module bounds those timestamps by the
+//! clocks that a group's voters report to each other.
 
 use std::fmt;
 
@@ -32,25 +32,27 @@ impl fmt::Display for UnixMs {
     }
 }
 
-/// The wall clock, injected: real in the daemon, simulated in tests.
+/// A source of wall-clock time: the system clock in a node, and a simulated one in tests.
 pub trait Clock: Send + Sync + 'static {
-    /// Now, as this node believes.
+    /// The current time by this node's clock.
     fn now(&self) -> UnixMs;
 }
 
-/// What the voters of a group say about the time.
+/// The time that a majority of a group's voters supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumTime {
-    /// The majority-th highest clock: a majority of voters is at or past it.
+    /// The latest time that a majority of the clocks has reached.
     pub upper: UnixMs,
-    /// The lowest clock of the freshest majority: what destroys data uses this one.
+    /// The slowest clock of the majority whose clocks are closest together. Decisions that remove data use it.
     pub lower: UnixMs,
-    /// Whether the majority's clocks are too far apart for anything to be destroyed.
+    /// Whether that majority's clocks differ by more than [`CLOCK_SKEW_MS_MAX`], so that no data may be removed by
+    /// age.
     pub spread_too_wide: bool,
 }
 
 impl QuorumTime {
-    /// From the fresh clocks of the voters (own clock included). `None` without a majority of `voters`.
+    /// Computes the quorum time from recent samples of the voters' clocks, including the local one. Returns `None` if
+    /// there are samples from fewer than a majority of `voters`.
     pub fn of(mut clocks: Vec<UnixMs>, voters: usize) -> Option<QuorumTime> {
         let majority = voters / 2 + 1;
         if clocks.len() < majority {
@@ -58,7 +60,7 @@ impl QuorumTime {
         }
         clocks.sort_unstable_by(|a, b| b.cmp(a));
         let upper = clocks[majority - 1];
-        // Any majority of the clocks bounds the truth; the tightest one says how far we can trust it.
+        // The majority with the smallest spread gives the most reliable estimate of the true time.
         let (lower, spread) = clocks
             .windows(majority)
             .map(|w| (w[majority - 1], w[0].0 - w[majority - 1].0))
@@ -66,12 +68,13 @@ impl QuorumTime {
         Some(QuorumTime { upper, lower, spread_too_wide: spread > CLOCK_SKEW_MS_MAX })
     }
 
-    /// The stamp a leader may give: never before the last stamp, never far past the quorum's time.
+    /// The timestamp for a leader's next command: its `own` clock, capped at [`CLOCK_SKEW_MS_MAX`] past
+    /// [`QuorumTime::upper`], but never before the `last` timestamp.
     pub fn stamp(&self, last: UnixMs, own: UnixMs) -> UnixMs {
         last.max(own.min(self.upper.plus_ms(CLOCK_SKEW_MS_MAX)))
     }
 
-    /// The clock that age trim and expiry may use, or `None` while the voters disagree too much.
+    /// The time to use for retention by age and for expiry, or `None` while the clocks differ too much.
     pub fn destructive(&self) -> Option<UnixMs> {
         (!self.spread_too_wide).then_some(self.lower)
     }
@@ -84,33 +87,33 @@ mod tests {
     const YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
 
     #[test]
-    fn a_leader_a_year_ahead_cannot_stamp_a_year_ahead() {
+    fn timestamp_of_a_fast_leader_is_capped() {
         let t = UnixMs(1_000_000_000_000);
         let quorum = QuorumTime::of(vec![t.plus_ms(YEAR_MS), t, t.plus_ms(3)], 3).expect("a majority");
         assert!(quorum.stamp(t, t.plus_ms(YEAR_MS)) <= t.plus_ms(CLOCK_SKEW_MS_MAX + 3));
     }
 
     #[test]
-    fn a_clock_a_year_ahead_does_not_move_the_destructive_clock() {
+    fn destructive_time_ignores_one_fast_clock() {
         let t = UnixMs(1_000_000_000_000);
         let quorum = QuorumTime::of(vec![t.plus_ms(YEAR_MS), t, t.plus_ms(3)], 3).expect("a majority");
         assert_eq!(quorum.destructive(), Some(t));
     }
 
     #[test]
-    fn two_clocks_that_disagree_freeze_destruction() {
+    fn destructive_time_is_absent_while_clocks_disagree() {
         let t = UnixMs(1_000_000_000_000);
         let quorum = QuorumTime::of(vec![t.plus_ms(YEAR_MS), t], 3).expect("a majority");
         assert_eq!(quorum.destructive(), None);
     }
 
     #[test]
-    fn a_minority_of_clocks_is_no_time() {
+    fn quorum_time_requires_majority() {
         assert_eq!(QuorumTime::of(vec![UnixMs(5)], 3), None);
     }
 
     #[test]
-    fn stamps_never_go_back() {
+    fn timestamps_never_decrease() {
         let t = UnixMs(1_000);
         let quorum = QuorumTime::of(vec![t, t, t], 3).expect("a majority");
         assert_eq!(quorum.stamp(UnixMs(9_999), t), UnixMs(9_999));

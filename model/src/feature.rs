@@ -39,9 +39,9 @@ impl fmt::Display for FeatureLevel {
 /// The levels that a binary supports, both ends inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LevelRange {
-    /// The lowest.
+    /// The lowest supported level.
     pub min: FeatureLevel,
-    /// The highest.
+    /// The highest supported level.
     pub max: FeatureLevel,
 }
 
@@ -88,17 +88,17 @@ macro_rules! features {
             /// Every feature of this build.
             pub const ALL: &[Feature] = &[$(Feature::$variant),+];
 
-            /// The lowest level that allows it.
+            /// The lowest level that allows the feature.
             pub fn level(self) -> FeatureLevel {
                 match self { $(Feature::$variant => FeatureLevel($level),)+ }
             }
 
-            /// Its stable name, for programs.
+            /// The feature's stable name, for programs.
             pub fn name(self) -> &'static str {
                 match self { $(Feature::$variant => $name,)+ }
             }
 
-            /// What an operator gains by it, in one sentence.
+            /// A one-sentence description for operators.
             pub fn description(self) -> &'static str {
                 match self { $(Feature::$variant => $description,)+ }
             }
@@ -110,9 +110,11 @@ features! {
     DeadLetterRedirect = 2, "dead-letter-redirect",
         "Dead letters whose topic was deleted are sent to the subscription's current destination.";
     TopicIds = 2, "topic-ids",
-        "Shared topics have unique ids and their deletions are recorded, so restoring a home region deletes nothing elsewhere.";
+        "Replicated topics have unique ids and deletion records, so restoring a home region deletes nothing elsewhere.";
     SaltedJournal = 2, "salted-journal",
         "Journal checksums are salted per data directory, so a message body cannot pass for a journal record.";
+    FencedNodes = 2, "fenced-nodes",
+        "Nodes given up by an unsafe recovery are marked as fenced, so new partitions start on the survivors.";
 }
 
 #[cfg(test)]
@@ -138,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn every_feature_waits_at_the_base_level_and_none_at_the_latest() {
+    fn features_are_all_pending_at_the_base_level_and_none_at_the_latest() {
         assert_eq!(FeatureLevel::BASE.pending().count(), Feature::ALL.len());
         assert_eq!(FeatureLevel::LATEST.pending().count(), 0);
     }

@@ -1,13 +1,13 @@
-//! How a key chooses its partition. Documented, because clients in every language must agree.
+//! Maps message keys to partitions, in a way that clients in every language must reproduce.
 //!
-//! `hash = XXH64(key bytes, seed 0)`, `partition = hash mod partitions`.
+//! `hash = XXH64(key bytes, seed 0)` and `partition = hash mod partitions`.
 
 /// XXH64 of the key with seed 0.
 pub fn key_hash(key: &[u8]) -> u64 {
     xxhash_rust::xxh64::xxh64(key, 0)
 }
 
-/// The partition, from 0, that a key belongs to. `partitions` must not be 0.
+/// The zero-based partition that a key maps to. `partitions` must not be 0.
 pub fn partition_of(key: &[u8], partitions: u32) -> u32 {
     (key_hash(key) % u64::from(partitions.max(1))) as u32
 }
@@ -17,7 +17,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hash_is_the_published_one() {
+    fn key_hash_matches_reference_vectors() {
         // XXH64 reference vectors, seed 0.
         assert_eq!(key_hash(b""), 0xef46_db37_51d8_e999);
         assert_eq!(key_hash(b"a"), 0xd24e_c4f1_a98c_6e5b);

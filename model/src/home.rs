@@ -1,4 +1,4 @@
-//! Metadata with a home: what one region tells another of a tenant, and how its versions are ordered.
+//! A tenant's replicated metadata as regions exchange it, and the order of its versions.
 
 use std::cmp::Ordering;
 
@@ -7,20 +7,22 @@ use serde::{Deserialize, Serialize};
 use crate::topology::{BacklogPolicy, DeliveryPolicy, Retention};
 use crate::{GroupId, Region, RegionSet, TopicId, UnixMs};
 
-/// A version of a tenant's metadata. A higher epoch wins over any version of a lower one. Where two regions made
-/// themselves home under one epoch, without knowing of each other, the one whose name comes first in order wins.
+/// A version of a tenant's replicated metadata.
+///
+/// Any version of a higher epoch supersedes all versions of a lower one. If two regions independently become the home
+/// in the same epoch, the one whose name sorts first wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HomeVersion {
-    /// Counts the homes that the tenant had.
+    /// Rises with each change of home.
     pub epoch: u64,
-    /// The region whose version it is.
+    /// The home region that produced this version.
     pub home: Region,
-    /// The home's control index of the last change.
+    /// The home's control index of the last change. It can be higher after the home was restored.
     pub version: u64,
 }
 
 impl HomeVersion {
-    /// Whether both are versions of one home in one reign, of which the later one contains the earlier one.
+    /// Whether both versions have the same home and epoch, so that the later one includes the earlier one.
     pub fn is_of_one_reign(&self, other: &Self) -> bool {
         (self.epoch, &self.home) == (other.epoch, &other.home)
     }
@@ -34,26 +36,26 @@ impl PartialOrd for HomeVersion {
 
 impl Ord for HomeVersion {
     fn cmp(&self, other: &Self) -> Ordering {
-        // Of two regions the one whose name comes first is the higher one.
-        let of_homes = || other.home.cmp(&self.home);
-        self.epoch.cmp(&other.epoch).then_with(of_homes).then(self.version.cmp(&other.version))
+        // Reversed, because the region whose name sorts first wins.
+        let by_home = || other.home.cmp(&self.home);
+        self.epoch.cmp(&other.epoch).then_with(by_home).then(self.version.cmp(&other.version))
     }
 }
 
-/// Where a topic was created, and as what: the same in every region. One that was deleted and created again has another
-/// birth.
+/// Where a topic was created. It is the same in every region, and differs for a topic that is deleted and created
+/// again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Birth {
-    /// The region that created it.
+    /// The region that created the topic.
     pub region: Region,
-    /// The group of its first partition there: never given again.
+    /// The group of the topic's first partition in that region. Group ids are not reused.
     pub group: GroupId,
 }
 
-/// Tells the incarnations of one topic name apart.
+/// Distinguishes the incarnations of one topic name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicIdentity {
-    /// Unique only as long as the region that created the topic is not restored or reinstalled.
+    /// Where the topic was created. This is unique only as long as that region is not restored or reinstalled.
     pub birth: Birth,
     /// `None` where the topic is known only from a region at feature level 1.
     pub id: Option<TopicId>,
@@ -69,59 +71,62 @@ impl TopicIdentity {
     }
 }
 
-/// Which incarnation of a topic a region means when it names the topic to another one, and by whose word.
+/// The incarnation of a topic that one region refers to when it names the topic to another, and the home that decided
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicClaim {
-    /// The incarnation.
+    /// The topic's incarnation.
     pub identity: TopicIdentity,
-    /// The home of the topic's tenant, as the region knows it.
+    /// The home of the topic's tenant, as the sending region knows it.
     pub home: Region,
     /// The epoch of that home.
     pub epoch: u64,
 }
 
 impl TopicClaim {
-    /// Whether the two regions mean different topics. Two homes of one epoch never heard of each other, so they could
-    /// not agree on an identity, and their topics of one name count as one.
+    /// Whether the two claims refer to different topics. Two homes of one epoch have never been in contact and so
+    /// cannot have agreed on an identity; their topics of the same name count as one topic.
     pub fn contradicts(&self, other: &Self) -> bool {
         let rivals = self.epoch == other.epoch && self.home != other.home;
         !rivals && !self.identity.matches(&other.identity)
     }
 }
 
-/// The id of a listed topic, and the age of its settings.
+/// The id of a listed topic, and when its settings last changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicRevision {
     /// See [`TopicIdentity::id`].
     pub id: Option<TopicId>,
-    /// When its retention or delivery policy was last changed. Zero: never.
+    /// When the topic's retention or delivery policy last changed. Zero if it never has.
     pub settings_at: UnixMs,
 }
 
-/// Completes the [`NamespaceTold`] at the same position of its list.
+/// Supplements the [`NamespaceTold`] at the same index of its list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceRevision {
-    /// When the namespace's policy was last changed. Zero: never.
+    /// When the namespace's policy last changed. Zero if it never has.
     pub settings_at: UnixMs,
     /// One for each of [`NamespaceTold::topics`], in the same order.
     pub topics: Vec<TopicRevision>,
 }
 
-/// The record of a shared topic or namespace that was deleted at the home.
+/// The record of a replicated topic or namespace that was deleted in the home region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deletion {
     /// The namespace, within the tenant.
     pub namespace: String,
-    /// The topic's name within the namespace, and its identity. `None`: the namespace itself, once it is empty.
+    /// The topic's name within the namespace, and its identity. `None` deletes the namespace itself, once it is
+    /// empty.
     pub topic: Option<(String, TopicIdentity)>,
 }
 
-/// What a link at feature level 2 adds to a [`TenantTold`].
+/// The fields that a link at feature level 2 adds to a [`TenantTold`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantHistory {
     /// See [`TenantDigest::changed_at`].
     pub changed_at: UnixMs,
-    /// The version that the home had when it learned that it had been rolled back, until another reign begins.
+    /// The version that the home had when it learned that it had been rolled back. It is kept until the home or the
+    /// epoch changes.
     pub restored_from: Option<HomeVersion>,
     /// One for each of [`TenantTold::namespaces`], in the same order. Empty where the home is at level 1.
     pub revisions: Vec<NamespaceRevision>,
@@ -129,89 +134,93 @@ pub struct TenantHistory {
     pub deletions: Vec<Deletion>,
 }
 
-/// A topic as its home says it should be. How many copies it has is each region's own affair.
+/// The replicated metadata of a topic. Each region chooses the replication factor for itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicTold {
-    /// Its name within the namespace.
+    /// The topic's name within the namespace.
     pub topic: String,
-    /// Which topic of that name.
+    /// Identifies the incarnation of that name.
     pub birth: Birth,
-    /// At least so many.
+    /// The minimum number of partitions.
     pub partitions: u32,
-    /// What is kept.
+    /// The retention limits.
     pub retention: Retention,
-    /// When its messages are delivered, as the topic itself says.
+    /// The delivery settings that are set on the topic itself.
     pub delivery: DeliveryPolicy,
 }
 
-/// A namespace that replicates, with all of its topics.
+/// The replicated metadata of a namespace and its topics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceTold {
-    /// Its name within the tenant.
+    /// The namespace's name within the tenant.
     pub namespace: String,
-    /// Who gets its messages.
+    /// The regions that receive the namespace's messages.
     pub regions: RegionSet,
-    /// Where they may be at all.
+    /// The regions in which its messages may be stored.
     pub allowed: RegionSet,
-    /// When messages are delivered in topics that say nothing themselves.
+    /// The delivery settings for topics that do not set their own.
     pub delivery: DeliveryPolicy,
-    /// What becomes of messages that a subscription waits for when retention is to remove them.
+    /// Whether retention waits for unsettled messages.
     pub backlog: BacklogPolicy,
-    /// In order of their names.
+    /// The topics, ordered by name.
     pub topics: Vec<TopicTold>,
 }
 
-/// How far a region knows a tenant: enough to see whether another one knows more.
+/// Announces the version of a tenant's metadata that a region has, so that others can tell whether they are behind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantDigest {
-    /// Its name.
+    /// The tenant's name.
     pub tenant: String,
-    /// What the region has, whole.
+    /// The version that the region has applied completely.
     pub at: HomeVersion,
-    /// When the home made that change. A restored home repeats version numbers, but not their times. Zero at feature
-    /// level 1.
+    /// When the home produced that version. A restored home repeats version numbers, but not their times. Zero at
+    /// feature level 1.
     pub changed_at: UnixMs,
 }
 
-/// What a region wants to be told.
+/// A request for a tenant's metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantAsk {
-    /// Of this tenant.
+    /// The tenant's name.
     pub tenant: String,
-    /// The namespaces that it shares as far as it knows: it is told which of them stay elsewhere now.
+    /// The namespaces that the requesting region replicates. The response says which of them no longer replicate to
+    /// it.
     pub shared: Vec<String>,
-    /// A version of the same home that is newer than the digest which this answers: the home may have been rolled back.
+    /// A version of the same home that is newer than the digest that prompted this request, which suggests that the
+    /// home was rolled back.
     pub newer: Option<HomeVersion>,
 }
 
-/// Everything that a region may know of a tenant whose home is elsewhere.
+/// A tenant's replicated metadata, limited to what the receiving region may see.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantTold {
-    /// Its name.
+    /// The tenant's name.
     pub tenant: String,
-    /// As of this version.
+    /// The version of this metadata.
     pub at: HomeVersion,
-    /// The version of the home before this one that this one began with. What that one did later is not in it.
+    /// The previous home's version from which the current home started. Later changes in the previous home are not
+    /// included.
     pub base: Option<HomeVersion>,
-    /// The region that the home hands over to: it becomes the home once it has all of this.
+    /// The region that the home is being moved to. It becomes the home once it has applied this metadata completely.
     pub heir: Option<Region>,
-    /// Every namespace that the told region shares, in order of their names.
+    /// Every namespace that replicates to the receiving region, ordered by name.
     pub namespaces: Vec<NamespaceTold>,
-    /// Of the namespaces that were asked about: those that are there, and no longer shared with the told region.
+    /// Those of the `asked` namespaces that exist but no longer replicate to the receiving region.
     pub elsewhere: Vec<String>,
-    /// The namespaces that were asked about. Of others that are not listed nothing is said: they may have come since.
+    /// The namespaces of the request. Nothing is implied about a namespace that is neither here nor in `namespaces`,
+    /// because it may have been created since.
     pub asked: Vec<String>,
 }
 
-/// What a region has of a tenant that its home does not know, for the home to take.
+/// Offers a tenant's home the namespaces and topics that another region has and the home does not list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantOffer {
-    /// Its name.
+    /// The tenant's name.
     pub tenant: String,
-    /// What the region knows of the home. The offer holds while that is the newest: so what was deleted since does not
-    /// come back.
+    /// The home's version as the offering region knows it. The offer is valid only while this is the newest version,
+    /// so that it cannot recreate something that was deleted since.
     pub at: HomeVersion,
-    /// With the topics that are offered alone.
+    /// The namespaces, each with only the topics that are offered.
     pub namespaces: Vec<NamespaceTold>,
 }
 
@@ -224,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_wins_over_any_version_and_one_of_two_homes_over_the_other() {
+    fn home_versions_order_by_epoch_then_home_then_version() {
         let ordered = [version(1, "us", 900), version(1, "eu", 1), version(1, "eu", 2), version(2, "us", 1)];
         assert!(ordered.is_sorted());
         assert!(ordered[1].is_of_one_reign(&ordered[2]) && !ordered[0].is_of_one_reign(&ordered[1]));

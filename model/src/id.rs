@@ -1,4 +1,4 @@
-//! Identities. Each is a newtype, so that the compiler tells a node from a replica.
+//! Identifiers, each a newtype so that the compiler keeps them apart.
 
 use std::fmt;
 
@@ -26,29 +26,33 @@ macro_rules! id_u64 {
 }
 
 id_u64!(
-    /// A node of a region, as the operator numbers it. Kept over restarts and over a wiped disk.
+    /// The id of a node, assigned by the operator. It survives restarts and the loss of the node's disk.
     NodeId,
     "node-"
 );
 id_u64!(
-    /// One copy of one group: the Raft node id. Minted by the control group and never used again:
-    /// a copy that lost its disk comes back under a new one, so it can never vote twice in a term.
+    /// The id of one replica of one group, which is its Raft member id.
+    ///
+    /// The control group assigns it and never reuses it. A replica that loses its disk returns under a new id, so it
+    /// cannot vote twice in a term.
     ReplicaId,
     "replica-"
 );
 id_u64!(
-    /// A Raft group. [`GroupId::CONTROL`] is the control group; partitions count up from 1, never reused.
+    /// The id of a Raft group. Partitions are numbered from 1 and ids are never reused; see also
+    /// [`GroupId::CONTROL`].
     GroupId,
     "group-"
 );
 id_u64!(
-    /// The position of a message in its partition: dense, from 0, assigned when the entry is applied.
+    /// The position of a message in its partition. Offsets are consecutive from 0, and assigned when an entry is
+    /// applied.
     Offset,
     ""
 );
 
 impl GroupId {
-    /// The control group of the region.
+    /// The cluster's control group.
     pub const CONTROL: GroupId = GroupId(0);
 
     /// Whether this is the control group.
@@ -72,17 +76,17 @@ macro_rules! id_bytes {
         pub struct $name(pub [u8; 16]);
 
         impl $name {
-            /// From a number, big-endian.
+            /// Creates an id from the big-endian bytes of a number.
             pub const fn from_u128(value: u128) -> Self {
                 Self(value.to_be_bytes())
             }
 
-            /// As a number, big-endian.
+            /// The id as a big-endian number.
             pub const fn as_u128(&self) -> u128 {
                 u128::from_be_bytes(self.0)
             }
 
-            /// Whether every bit is zero, which stands for "none".
+            /// Whether all bits are zero, which means "no id".
             pub const fn is_nil(&self) -> bool {
                 self.as_u128() == 0
             }
@@ -103,39 +107,39 @@ macro_rules! id_bytes {
 }
 
 id_bytes!(
-    /// The identity of one history of one partition. Minted when the group is created and minted anew by
-    /// every restore, so a message's id (log id, offset) never names two messages.
+    /// The id of one history of a partition's log. It is generated with the group and again by every recovery, so a
+    /// log id and an offset never refer to two different messages.
     LogId
 );
 id_bytes!(
-    /// Who a sequence of batches comes from: a hash of (topic, name) for a named producer, random otherwise.
-    /// Nil stands for a client without identity: at-least-once.
+    /// The id under which a producer's batches are deduplicated: a hash of the topic and name for a named producer,
+    /// and otherwise random. A nil id means that there is no producer and no deduplication.
     ProducerId
 );
 id_bytes!(
-    /// One consumer of a subscription, drawn when its stream begins. Its node attaches it anew under the same one
-    /// where a leader moves; a consumer that begins another stream has another one.
+    /// The id of a consumer, generated when it first opens a stream. It stays the same across leader changes, and on
+    /// a later stream if the consumer sends it when reconnecting.
     ConsumerId
 );
 id_bytes!(
-    /// One life of a node's data folder, drawn when the folder is made. A wiped node returns with another.
+    /// The identity of a node's data directory, generated when the directory is created. A wiped node has a new one.
     Incarnation
 );
 id_bytes!(
-    /// One incarnation of a shared topic, the same in every region: the id of the first log of its first partition in
-    /// the region that created it. It is random, so a restored or reinstalled region does not repeat it.
+    /// One incarnation of a replicated topic, the same in every region: the id of the first log of its first
+    /// partition in the region that created it. It is random, so a restored or reinstalled region does not repeat it.
     TopicId
 );
 id_bytes!(
-    /// A region's cluster, drawn when the control group is formed.
+    /// The id of a cluster, generated when its control group forms.
     ClusterId
 );
 
-/// What names one message for ever.
+/// The permanent, unique id of a stored message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MessageId {
-    /// Which history of the partition.
+    /// The log that contains the message.
     pub log: LogId,
-    /// Where in it.
+    /// The message's offset in that log.
     pub offset: Offset,
 }

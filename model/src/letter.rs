@@ -1,24 +1,25 @@
-//! What a dead letter says of itself, in properties beside those of its publisher.
+//! The names of the properties that the server adds to a dead letter.
 
 use crate::limits;
 
-/// The topic that it died in.
+/// The topic of the original message.
 pub const TOPIC: &str = "meridian.dead.topic";
-/// The number of the partition.
+/// The partition of the original message.
 pub const PARTITION: &str = "meridian.dead.partition";
-/// The identity of the partition's history.
+/// The log id of the original message.
 pub const LOG: &str = "meridian.dead.log";
-/// Its offset there.
+/// The offset of the original message.
 pub const OFFSET: &str = "meridian.dead.offset";
-/// The subscription that gave it up.
+/// The subscription that dead-lettered the message.
 pub const SUBSCRIPTION: &str = "meridian.dead.subscription";
-/// How often it was tried, over all topics that it went through.
+/// The number of failed attempts, including those in a retry topic.
 pub const ATTEMPTS: &str = "meridian.dead.attempts";
-/// Why its content is missing, if it is.
+/// Why the original message could not be decoded. If this is present, the dead letter has no content.
 pub const UNREADABLE: &str = "meridian.dead.unreadable";
 
-/// All of them. They do not count among the properties that a message may have: whatever was published can die.
+/// All dead-letter properties. They do not count towards [`limits::PROPERTIES_MAX`], so that any valid message can be
+/// dead-lettered.
 pub const PROPERTIES: [&str; 7] = [TOPIC, PARTITION, LOG, OFFSET, SUBSCRIPTION, ATTEMPTS, UNREADABLE];
 
-/// Properties of one message, with these.
+/// The maximum number of properties of a message, including dead-letter properties.
 pub(crate) const PROPERTIES_ALL_MAX: usize = limits::PROPERTIES_MAX + PROPERTIES.len();

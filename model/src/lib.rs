@@ -1,6 +1,7 @@
-//! The vocabulary of Meridian: what every room of the house may say to another.
+//! The types that Meridian's server and clients share: ids, names, messages, the batch format and limits.
 //!
-//! No runtime, no network, no disk. A type lives here only when two branches of the house need it.
+//! This crate has no async runtime and does no I/O. A type belongs here only if independent parts of the workspace
+//! need it.
 #![forbid(unsafe_code)]
 
 pub mod batch;

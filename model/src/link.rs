@@ -1,36 +1,37 @@
-//! What operators say about other regions: links to them, and where a namespace's messages go.
+//! The geo-replication settings: links to other regions, and the regions of a namespace.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Region, RegionSet, UnixMs};
 
-/// From where on a link ships what was published before it was added.
+/// The point in existing logs from which a new link replicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShipFrom {
-    /// Everything that is kept.
+    /// All retained messages.
     #[default]
     Retained,
-    /// What was appended at this time or later. What is older becomes a skip that says so.
+    /// Messages appended at or after this time. Older ones are recorded as skipped.
     Time(UnixMs),
 }
 
-/// What the other region is shown, and what it must show. Both regions are told the same secrets; during a rotation there
-/// are two, so that no moment comes at which one side knows only the other one.
+/// The token that a link presents to the remote region, and the tokens that it accepts from it.
+///
+/// Two tokens are accepted during a rotation, so that the regions need not switch at the same moment.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkTokens {
-    /// Shown to the other region. Empty: nothing is shown, certificates must do.
+    /// The token to present. If empty, this region authenticates by certificate alone.
     pub shown: String,
-    /// Believed, as BLAKE3 hashes, at most [`LINK_TOKENS_MAX`](crate::limits::LINK_TOKENS_MAX).
+    /// The BLAKE3 hashes of the accepted tokens, at most [`LINK_TOKENS_MAX`](crate::limits::LINK_TOKENS_MAX).
     pub believed: Vec<[u8; 32]>,
 }
 
 impl LinkTokens {
-    /// What is kept of a token that is believed.
+    /// The hash under which an accepted token is stored.
     pub fn hash(token: &str) -> [u8; 32] {
         *blake3::hash(token.as_bytes()).as_bytes()
     }
 
-    /// Whether a token that was shown is one of those believed. Takes the same time whichever differs.
+    /// Whether a presented token is accepted. The hashes are compared in constant time.
     pub fn believes(&self, shown: &str) -> bool {
         let shown = blake3::hash(shown.as_bytes());
         self.believed.iter().fold(false, |found, hash| (shown == blake3::Hash::from_bytes(*hash)) | found)
@@ -39,37 +40,38 @@ impl LinkTokens {
 
 impl std::fmt::Debug for LinkTokens {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "LinkTokens({} believed)", self.believed.len())
+        write!(f, "LinkTokens({} accepted)", self.believed.len())
     }
 }
 
-/// A link to another region: how it is reached, and what it is believed by. Frames to it and from it need one.
+/// A link to another region. Both sending and receiving require one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
-    /// The other region.
+    /// The remote region.
     pub region: Region,
-    /// `host:port` of its geo listeners, at most [`LINK_ENDPOINTS_MAX`](crate::limits::LINK_ENDPOINTS_MAX).
+    /// The `host:port` addresses of its geo listeners, at most
+    /// [`LINK_ENDPOINTS_MAX`](crate::limits::LINK_ENDPOINTS_MAX).
     pub endpoints: Vec<String>,
-    /// What each side shows.
+    /// The tokens by which the regions authenticate each other.
     pub tokens: LinkTokens,
-    /// What may be shipped to it by the whole region, in bytes a second. `None`: as much as there is.
+    /// The bandwidth cap for all nodes of this region together, in bytes per second. `None` means unlimited.
     pub bytes_per_second: Option<u64>,
-    /// An operator stopped shipping to it.
+    /// Whether an operator has paused sending.
     pub paused: bool,
-    /// Of what was there before it.
+    /// Which of the messages from before the link's creation are replicated.
     pub ship_from: ShipFrom,
-    /// The control index of its last change: the etag.
+    /// The control index of the last change, which serves as the etag.
     pub version: u64,
 }
 
-/// Where the messages of a namespace go. A namespace that says nothing goes nowhere.
+/// The geo-replication settings of a namespace. A namespace without them is not replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceRegions {
-    /// Who gets them, this region included.
+    /// The regions that receive the namespace's messages, including this one.
     pub regions: RegionSet,
-    /// Where they may be at all.
+    /// The residency rule: the regions in which the messages may be stored.
     pub allowed: RegionSet,
-    /// The control index of its last change: the etag.
+    /// The control index of the last change, which serves as the etag.
     pub version: u64,
 }
 
@@ -78,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_believed_while_its_hash_is_listed() {
+    fn token_is_accepted_while_its_hash_is_listed() {
         let hash = |token: &str| *blake3::hash(token.as_bytes()).as_bytes();
         let tokens = LinkTokens { shown: "new".into(), believed: vec![hash("new"), hash("old")] };
         assert!(tokens.believes("new") && tokens.believes("old") && !tokens.believes("other"));

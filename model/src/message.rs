@@ -1,4 +1,4 @@
-//! One message, as applications see it.
+//! A message as applications see it.
 
 use std::time::Duration;
 
@@ -6,87 +6,94 @@ use bytes::Bytes;
 
 use crate::{UnixMs, letter, limits};
 
-/// To what a time that was said as a while is rounded up, in milliseconds: a batch has one time for all its messages,
-/// and messages that are sent together are to share batches.
+/// Times computed from a duration are rounded up to a multiple of this many milliseconds. All messages of a batch
+/// have the same times, so rounding lets messages that are sent together share a batch.
 const TIME_STEP_MS: u64 = 10;
 
-/// A moment, as a producer says it.
+/// An absolute or relative time for the delivery or expiry of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
-    /// This one.
+    /// At this time.
     At(UnixMs),
-    /// So long after the message is sent; where it says when a message expires, after it is due.
+    /// This long after the message is sent. The expiry of a delayed message is counted from its delivery time
+    /// instead.
     After(Duration),
 }
 
-/// When a message may be delivered to subscriptions, as the header of its batch says it.
+/// The period in which subscriptions can deliver a message, as stored in its batch header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Times {
-    /// Not before. Zero: at once.
+    /// The earliest delivery time. Zero means immediately.
     pub deliver_at: UnixMs,
-    /// Not after. Zero: it never expires.
+    /// The latest delivery time. Zero means that the message has no expiry of its own.
     pub expire_at: UnixMs,
 }
 
-/// A message: a key that chooses its partition and order, properties, and a body.
+/// A message with a body, an optional key and optional properties.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
-    /// Messages with the same key keep their order and their partition. Absent: sticky partitions.
+    /// Messages with the same key go to the same partition and keep their order. Without a key, the producer picks a
+    /// partition and stays with it for a while, to fill batches.
     pub key: Option<Bytes>,
-    /// Small named values beside the body.
+    /// Small named values that accompany the body.
     pub properties: Vec<(String, Bytes)>,
-    /// What the application sends.
+    /// The application's payload.
     pub body: Bytes,
-    /// Not to be delivered to subscriptions before. Absent: at once. Known to whoever sends, not to whoever reads.
+    /// Delays delivery to subscriptions; `None` means no delay. Used only for publishing, and not set on decoded
+    /// messages.
     pub deliver: Option<When>,
-    /// Not to be delivered to subscriptions after. Absent: as the topic says. As above.
+    /// When subscriptions stop delivering the message; with `None`, the topic's TTL applies. Used only for
+    /// publishing, and not set on decoded messages.
     pub expire: Option<When>,
 }
 
 impl Message {
-    /// A message without key or properties.
+    /// Creates a message without a key or properties.
     pub fn new(body: impl Into<Bytes>) -> Self {
         Self { body: body.into(), ..Self::default() }
     }
 
-    /// The same message with a key.
+    /// Sets the key.
     pub fn with_key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = Some(key.into());
         self
     }
 
-    /// The same message with one more property.
+    /// Adds a property.
     pub fn with_property(mut self, name: impl Into<String>, value: impl Into<Bytes>) -> Self {
         self.properties.push((name.into(), value.into()));
         self
     }
 
-    /// The same message, delivered to subscriptions so long after it is sent, or a hundredth of a second later.
+    /// Delays delivery to subscriptions by `delay` from when the message is sent. The delivery time is rounded up to
+    /// a multiple of 10 ms.
     pub fn deliver_after(mut self, delay: Duration) -> Self {
         self.deliver = Some(When::After(delay));
         self
     }
 
-    /// The same message, delivered to subscriptions not before this time.
+    /// Delays delivery to subscriptions until `at`.
     pub fn deliver_at(mut self, at: UnixMs) -> Self {
         self.deliver = Some(When::At(at));
         self
     }
 
-    /// The same message, of which subscriptions hear nothing any more so long after it is sent, or where it is delayed,
-    /// after it is due.
+    /// Sets the time to live, after which subscriptions no longer deliver the message. It is counted from when the
+    /// message is sent or, if it is delayed, from its delivery time.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.expire = Some(When::After(ttl));
         self
     }
 
-    /// The same message, of which subscriptions hear nothing any more after this time.
+    /// Sets the time after which subscriptions no longer deliver the message.
     pub fn expire_at(mut self, at: UnixMs) -> Self {
         self.expire = Some(When::At(at));
         self
     }
 
-    /// When it may be delivered, if it is sent now.
+    /// Resolves the delivery and expiry times of the message if it is sent at `now`.
+    ///
+    /// Fails with [`MessageError::ExpiresFirst`] if it would expire before it is due.
     pub fn times(&self, now: UnixMs) -> Result<Times, MessageError> {
         let deliver_at = match self.deliver {
             None | Some(When::After(Duration::ZERO)) => UnixMs(0),
@@ -95,7 +102,7 @@ impl Message {
         };
         let expire_at = match self.expire {
             None => UnixMs(0),
-            // Zero is how a batch says "never".
+            // In a batch header, zero means that there is no expiry.
             Some(When::At(at)) => at.max(UnixMs(1)),
             Some(When::After(ttl)) => later(now.max(deliver_at), ttl),
         };
@@ -105,19 +112,19 @@ impl Message {
         }
     }
 
-    /// Bytes of body, key and properties together: what limits count.
+    /// The size of the body, key and properties together, which [`limits::MESSAGE_BYTES_MAX`] applies to.
     pub fn size_bytes(&self) -> usize {
         let properties: usize = self.properties.iter().map(|(n, v)| n.len() + v.len()).sum();
         self.body.len() + self.key.as_ref().map_or(0, Bytes::len) + properties
     }
 
-    /// Whether it has no more properties than it may. What is said of a dead letter does not count: whatever could be
-    /// published can die, and a letter can be published again.
-    pub(crate) fn has_room_for_properties(&self) -> bool {
+    /// Whether the number of properties is within the limit. Dead-letter properties do not count, so that any valid
+    /// message can be dead-lettered and a dead letter can be published again.
+    pub(crate) fn property_count_is_valid(&self) -> bool {
         let all = self.properties.len();
-        let said = || self.properties.iter().filter(|(name, _)| letter::PROPERTIES.contains(&name.as_str()));
-        let most = limits::PROPERTIES_MAX;
-        all <= most || (all <= letter::PROPERTIES_ALL_MAX && all - said().count() <= most)
+        let added = || self.properties.iter().filter(|(name, _)| letter::PROPERTIES.contains(&name.as_str()));
+        let max = limits::PROPERTIES_MAX;
+        all <= max || (all <= letter::PROPERTIES_ALL_MAX && all - added().count() <= max)
     }
 
     /// Checks the message against [`limits`].
@@ -128,7 +135,7 @@ impl Message {
         if self.key.as_ref().is_some_and(|k| k.len() > limits::KEY_BYTES_MAX) {
             return Err(MessageError::KeyTooLong);
         }
-        if !self.has_room_for_properties() {
+        if !self.property_count_is_valid() {
             return Err(MessageError::TooManyProperties);
         }
         if self.properties.iter().any(|(n, _)| n.is_empty() || n.len() > limits::NAME_BYTES_MAX) {
@@ -138,37 +145,37 @@ impl Message {
     }
 }
 
-/// A while after a moment, rounded up.
+/// Adds `after` to `from`, and rounds up to a multiple of `TIME_STEP_MS`.
 fn later(from: UnixMs, after: Duration) -> UnixMs {
     let ms = u64::try_from(after.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
     let at = from.plus_ms(ms).0;
     UnixMs(at.checked_next_multiple_of(TIME_STEP_MS).unwrap_or(u64::MAX))
 }
 
-/// Why a message cannot be published.
+/// The reason why a message cannot be published.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    /// Over [`limits::MESSAGE_BYTES_MAX`].
-    #[error("the message has {bytes} bytes, the most is {max}", max = limits::MESSAGE_BYTES_MAX)]
+    /// The message exceeds [`limits::MESSAGE_BYTES_MAX`].
+    #[error("the message has {bytes} bytes, but the maximum is {max}", max = limits::MESSAGE_BYTES_MAX)]
     TooLarge {
-        /// Its size.
+        /// The size of the message, in bytes.
         bytes: usize,
     },
-    /// Over [`limits::KEY_BYTES_MAX`].
-    #[error("the key is longer than {max} bytes", max = limits::KEY_BYTES_MAX)]
+    /// The key exceeds [`limits::KEY_BYTES_MAX`].
+    #[error("the message key is longer than {max} bytes", max = limits::KEY_BYTES_MAX)]
     KeyTooLong,
-    /// Over [`limits::PROPERTIES_MAX`].
-    #[error("more than {max} properties", max = limits::PROPERTIES_MAX)]
+    /// The message has more than [`limits::PROPERTIES_MAX`] properties.
+    #[error("the message has more than {max} properties", max = limits::PROPERTIES_MAX)]
     TooManyProperties,
-    /// Empty, or over [`limits::NAME_BYTES_MAX`].
+    /// A property name is empty or exceeds [`limits::NAME_BYTES_MAX`].
     #[error("a property name is empty or longer than {max} bytes", max = limits::NAME_BYTES_MAX)]
     PropertyName,
-    /// It would expire before it is due, so nobody would ever get it.
-    #[error("it expires at {expire_at}, before it is due at {deliver_at}")]
+    /// The message would expire before it is due, and so could never be delivered.
+    #[error("the message expires at {expire_at}, before it is due at {deliver_at}")]
     ExpiresFirst {
-        /// When it is due.
+        /// The delivery time.
         deliver_at: UnixMs,
-        /// When it expires.
+        /// The expiry time.
         expire_at: UnixMs,
     },
 }
@@ -184,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_those_that_were_said_and_never_earlier() {
+    fn times_are_never_earlier_than_requested() {
         let message = || Message::new("m");
         assert_eq!(times(&message()), Ok((0, 0)));
         assert_eq!(times(&message().deliver_at(UnixMs(7)).expire_at(UnixMs(9))), Ok((7, 9)));
@@ -195,13 +202,13 @@ mod tests {
     }
 
     #[test]
-    fn a_delayed_message_lives_from_when_it_is_due() {
+    fn ttl_of_a_delayed_message_starts_when_it_is_due() {
         let message = Message::new("m").deliver_at(UnixMs(2_000_000)).ttl(Duration::from_secs(1));
         assert_eq!(times(&message), Ok((2_000_000, 2_001_000)));
     }
 
     #[test]
-    fn what_expires_before_it_is_due_is_refused() {
+    fn expiry_before_delivery_time_is_rejected() {
         let (deliver_at, expire_at) = (UnixMs(9), UnixMs(8));
         let message = Message::new("m").deliver_at(deliver_at).expire_at(expire_at);
         assert_eq!(message.times(NOW), Err(MessageError::ExpiresFirst { deliver_at, expire_at }));

@@ -1,4 +1,4 @@
-//! Names of tenants, namespaces, topics and producers: parsed once, then trusted.
+//! Validation of the names of tenants, namespaces, topics and producers.
 
 use std::fmt;
 
@@ -6,47 +6,47 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::NAME_BYTES_MAX;
 
-/// The tenant and the namespace that exist in every cluster, so that a newcomer names only a topic.
+/// The name of the tenant and namespace that exist in every cluster, and that apply if a topic name omits them.
 pub const DEFAULT: &str = "default";
 
-/// Why a name is refused.
+/// The reason why a name is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// Nothing there.
+    /// The name is empty.
     #[error("{field}: the name is empty")]
     Empty {
-        /// Which name.
+        /// The field that holds the name.
         field: &'static str,
     },
-    /// Over [`NAME_BYTES_MAX`].
-    #[error("{field}: the name has {bytes} bytes, the most is {max}", max = NAME_BYTES_MAX)]
+    /// The name exceeds [`NAME_BYTES_MAX`].
+    #[error("{field}: the name has {bytes} bytes, but the maximum is {max}", max = NAME_BYTES_MAX)]
     TooLong {
-        /// Which name.
+        /// The field that holds the name.
         field: &'static str,
-        /// How long it is.
+        /// The length of the name, in bytes.
         bytes: usize,
     },
-    /// A character outside `a-z A-Z 0-9 . _ -`, or a first character outside `a-z A-Z 0-9`.
+    /// The name has a character outside `a-z A-Z 0-9 . _ -`, or does not start with a letter or digit.
     #[error(
-        "{field}: {character:?} is not allowed there; use a-z A-Z 0-9 . _ - and begin with a letter or digit"
+        "{field}: {character:?} is not allowed at that position; use a-z A-Z 0-9 . _ - and begin with a letter or digit"
     )]
     Character {
-        /// Which name.
+        /// The field that holds the name.
         field: &'static str,
-        /// The character.
+        /// The first invalid character.
         character: char,
     },
-    /// Not `topic`, `namespace/topic`, `tenant/namespace/topic` or the full resource name.
+    /// A topic name is not `topic`, `namespace/topic`, `tenant/namespace/topic` or a full resource name.
     #[error(
-        "topic: {name:?} is neither TOPIC, NAMESPACE/TOPIC, TENANT/NAMESPACE/TOPIC nor tenants/T/namespaces/N/topics/X"
+        "topic: {name:?} must be TOPIC, NAMESPACE/TOPIC, TENANT/NAMESPACE/TOPIC or tenants/T/namespaces/N/topics/X"
     )]
     Shape {
-        /// What came.
+        /// The invalid name, truncated to 256 characters.
         name: String,
     },
 }
 
-/// Checks one name. `field` is what the error will call it.
+/// Validates one name, or one part of a topic name. An error refers to it as `field`.
 pub fn check(field: &'static str, name: &str) -> Result<(), NameError> {
     if name.is_empty() {
         return Err(NameError::Empty { field });
@@ -64,7 +64,7 @@ pub fn check(field: &'static str, name: &str) -> Result<(), NameError> {
     Ok(())
 }
 
-/// A topic's full name, checked: also where it comes out of stored bytes.
+/// A topic's validated full name. Deserialization validates it too.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Parts")]
 pub struct TopicName {
@@ -73,7 +73,7 @@ pub struct TopicName {
     topic: String,
 }
 
-/// A full name as it was written, not checked yet.
+/// The parts of a deserialized name before validation.
 #[derive(Deserialize)]
 struct Parts {
     tenant: String,
@@ -93,7 +93,7 @@ impl TryFrom<Parts> for TopicName {
 }
 
 impl TopicName {
-    /// From its three parts.
+    /// Validates the three parts of a name and combines them.
     pub fn new(tenant: &str, namespace: &str, topic: &str) -> Result<Self, NameError> {
         check("tenant", tenant)?;
         check("namespace", namespace)?;
@@ -101,8 +101,8 @@ impl TopicName {
         Ok(Self { tenant: tenant.into(), namespace: namespace.into(), topic: topic.into() })
     }
 
-    /// From `topic`, `namespace/topic`, `tenant/namespace/topic`, or
-    /// `tenants/{t}/namespaces/{n}/topics/{x}`. What is not said is `default`.
+    /// Parses `topic`, `namespace/topic`, `tenant/namespace/topic` or `tenants/{t}/namespaces/{n}/topics/{x}`. An
+    /// omitted tenant or namespace is [`DEFAULT`].
     pub fn parse(name: &str) -> Result<Self, NameError> {
         if name.is_empty() {
             return Err(NameError::Empty { field: "topic" });
@@ -134,13 +134,13 @@ impl TopicName {
         &self.topic
     }
 
-    /// The name as a resource path, as the API spells it.
+    /// The full resource name that the API returns: `tenants/{t}/namespaces/{n}/topics/{x}`.
     pub fn resource(&self) -> String {
         format!("tenants/{}/namespaces/{}/topics/{}", self.tenant, self.namespace, self.topic)
     }
 }
 
-/// The shortest name that means this topic.
+/// Writes the shortest form of the name, without a default tenant or namespace where possible.
 impl fmt::Display for TopicName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.tenant.as_str(), self.namespace.as_str()) {
@@ -164,14 +164,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_newcomer_names_only_a_topic() {
+    fn bare_topic_name_uses_default_tenant_and_namespace() {
         let name = TopicName::parse("flights").expect("a good name");
         assert_eq!((name.tenant(), name.namespace(), name.topic()), ("default", "default", "flights"));
         assert_eq!(name.to_string(), "flights");
     }
 
     #[test]
-    fn hostile_names_are_refused() {
+    fn invalid_names_are_rejected() {
         for bad in ["", "..", ".a", "a/b/c/d", "a\0b", "tоpic", "a b", "a/../b", "/", "a\u{202e}b", "%2e"] {
             assert!(TopicName::parse(bad).is_err(), "{bad:?}");
         }
@@ -181,7 +181,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_spelling_names_the_same_topic(
+        fn topic_name_round_trips_in_short_and_full_form(
             t in "[a-z0-9][a-z0-9._-]{0,20}", n in "[a-z0-9][a-z0-9._-]{0,20}", x in "[a-z0-9][a-z0-9._-]{0,20}"
         ) {
             let name = TopicName::new(&t, &n, &x).expect("good parts");

@@ -1,4 +1,4 @@
-//! A set of offsets as half-open ranges: what is settled above a floor, what was skipped, what is missing.
+//! Half-open ranges of offsets, and sets of offsets that are stored as such ranges.
 
 use std::collections::BTreeMap;
 
@@ -6,111 +6,112 @@ use serde::{Deserialize, Serialize};
 
 use crate::Offset;
 
-/// Offsets from `from` up to, and without, `to`.
+/// A half-open range of offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OffsetRange {
-    /// The first.
+    /// The first offset, inclusive.
     pub from: Offset,
-    /// The one after the last.
+    /// The end of the range, exclusive.
     pub to: Offset,
 }
 
 impl OffsetRange {
-    /// `[from, to)`. Empty where `to` is not above `from`.
+    /// Creates the range `from..to`, which is empty unless `to` is above `from`.
     pub fn new(from: Offset, to: Offset) -> Self {
         Self { from, to: to.max(from) }
     }
 
-    /// One offset.
+    /// Creates a range of a single offset.
     pub fn one(offset: Offset) -> Self {
         Self { from: offset, to: offset.plus(1) }
     }
 
-    /// How many offsets.
+    /// The number of offsets in the range.
     pub fn len(&self) -> u64 {
         self.to.0 - self.from.0
     }
 
-    /// Whether there are none.
+    /// Whether the range has no offsets.
     pub fn is_empty(&self) -> bool {
         self.from == self.to
     }
 
-    /// Whether it holds an offset.
+    /// Whether `offset` is in the range.
     pub fn contains(&self, offset: Offset) -> bool {
         self.from <= offset && offset < self.to
     }
 }
 
-/// A set of offsets. Ranges in it neither overlap nor touch, so equal sets are equal values.
+/// A set of offsets. Its ranges neither overlap nor touch, so sets with the same offsets compare equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OffsetRanges {
-    /// The end of each range by its begin.
+    /// Maps the start of each range to its end.
     ends: BTreeMap<Offset, Offset>,
 }
 
 impl OffsetRanges {
-    /// No offsets.
+    /// Creates an empty set.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// How many ranges it takes to say which offsets these are.
+    /// The number of ranges in the set.
     pub fn ranges(&self) -> usize {
         self.ends.len()
     }
 
-    /// Whether there are no offsets.
+    /// Whether the set has no offsets.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
-    /// How many offsets.
+    /// The number of offsets in the set.
     pub fn offsets(&self) -> u64 {
         self.iter().map(|range| range.len()).sum()
     }
 
-    /// In order.
+    /// Iterates over the ranges in ascending order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = OffsetRange> + '_ {
         self.ends.iter().map(|(from, to)| OffsetRange { from: *from, to: *to })
     }
 
-    /// The range that holds an offset.
+    /// The range that contains `offset`, if there is one.
     pub fn around(&self, offset: Offset) -> Option<OffsetRange> {
         let (from, to) = self.ends.range(..=offset).next_back()?;
         (offset < *to).then_some(OffsetRange { from: *from, to: *to })
     }
 
-    /// Whether it holds an offset.
+    /// Whether `offset` is in the set.
     pub fn contains(&self, offset: Offset) -> bool {
         self.around(offset).is_some()
     }
 
-    /// The first offset at or after this one that is not in the set.
+    /// The first offset at or after `from` that is not in the set.
     pub fn first_absent(&self, from: Offset) -> Offset {
         self.around(from).map_or(from, |range| range.to)
     }
 
-    /// The ranges that overlap this one or touch it, last first: what [`Self::insert`] would make one of.
+    /// The ranges that overlap or touch `range`, in descending order. These are the ones that [`Self::insert`] would
+    /// merge with it.
     pub fn touching(&self, range: OffsetRange) -> impl Iterator<Item = OffsetRange> + '_ {
         let ends = self.ends.range(..=range.to).rev().map(|(from, to)| OffsetRange { from: *from, to: *to });
         ends.take_while(move |known| known.to >= range.from)
     }
 
-    /// Adds a range. Returns how many offsets are new.
+    /// Adds a range, and returns the number of offsets that were not in the set before.
     pub fn insert(&mut self, range: OffsetRange) -> u64 {
         if range.is_empty() {
             return 0;
         }
         let (mut to, mut known) = (range.to, 0);
-        // Every range that overlaps or touches becomes part of one; they lie next to each other.
+        // Merge every range that overlaps or touches the new one. They are neighbours in the map.
         while let Some((begin, end)) = self.ends.range_mut(..=to).next_back()
             && *end >= range.from
         {
             known += overlap(range, *begin, *end);
             to = to.max(*end);
             if *begin <= range.from {
-                // As no two touch, none before it touches this one.
+                // Ranges in the set never touch each other, so no earlier one can touch the new range.
                 *end = to;
                 return range.len() - known;
             }
@@ -121,18 +122,18 @@ impl OffsetRanges {
         range.len() - known
     }
 
-    /// Takes a range out. Returns how many offsets went.
+    /// Removes a range, and returns the number of its offsets that were in the set.
     pub fn remove(&mut self, range: OffsetRange) -> u64 {
         if range.is_empty() {
             return 0;
         }
-        let mut gone = 0;
+        let mut removed = 0;
         while let Some((begin, end)) = self.ends.range(..range.to).next_back().map(|(b, e)| (*b, *e)) {
             if end <= range.from {
                 break;
             }
             self.ends.remove(&begin);
-            gone += overlap(range, begin, end);
+            removed += overlap(range, begin, end);
             if begin < range.from {
                 self.ends.insert(begin, range.from);
             }
@@ -140,10 +141,10 @@ impl OffsetRanges {
                 self.ends.insert(range.to, end);
             }
         }
-        gone
+        removed
     }
 
-    /// The offsets of a range that are not in the set, in order.
+    /// The parts of `range` that are not in the set, in ascending order.
     pub fn absent_in(&self, range: OffsetRange) -> Vec<OffsetRange> {
         let (mut absent, mut at) = (Vec::new(), range.from);
         while at < range.to {
@@ -190,23 +191,23 @@ mod tests {
     }
 
     #[test]
-    fn ranges_that_touch_become_one() {
+    fn touching_ranges_are_merged() {
         let mut set = OffsetRanges::from_iter([range(0, 2), range(4, 6)]);
         assert_eq!(set.insert(range(1, 5)), 2);
         assert_eq!(set.iter().collect::<Vec<_>>(), [range(0, 6)]);
     }
 
     #[test]
-    fn taking_nothing_out_of_the_middle_of_a_range_leaves_it_whole() {
+    fn removing_an_empty_range_splits_nothing() {
         let mut set = OffsetRanges::from_iter([range(0, 6)]);
         assert_eq!(set.remove(range(3, 3)), 0);
         assert_eq!(set.ranges(), 1);
     }
 
     proptest! {
-        /// Every operation does what the same operation on a plain set of numbers does.
+        /// Every operation has the same result as on a plain set of numbers.
         #[test]
-        fn it_is_a_set(steps in prop::collection::vec((any::<bool>(), 0u64..40, 0u64..12), 1..60)) {
+        fn offset_ranges_behave_like_a_set(steps in prop::collection::vec((any::<bool>(), 0u64..40, 0u64..12), 1..60)) {
             let (mut set, mut plain) = (OffsetRanges::new(), BTreeSet::new());
             for (insert, from, len) in steps {
                 let before = plain.len();

@@ -1,71 +1,67 @@
-//! Why a partition refuses a batch. Typed, replicated, and the same in every replica.
+//! The outcome of appending a batch, which is the same on every replica of a partition.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Offset;
 
-/// A definite refusal: the batch was not stored and got no offset.
+/// The reason why a partition rejected a batch. This attempt stored nothing and got no offset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// The sequence does not follow the last one stored.
+    /// The batch's first sequence does not follow the last one stored.
     #[error("sequence gap: expected {expected}, got {got}; resend from the expected sequence")]
     SequenceGap {
         /// The only sequence that can be stored next.
         expected: u64,
-        /// What came.
+        /// The batch's first sequence.
         got: u64,
     },
-    /// Part of the batch is stored already, part is not: the producer changed a batch it had sent.
-    #[error(
-        "the batch overlaps sequences stored before (next is {expected}); a batch must be resent unchanged"
-    )]
+    /// Only part of the batch is already stored, so the producer changed a batch after sending it.
+    #[error("the batch partly overlaps stored sequences (the next is {expected}); resend batches unchanged")]
     PartialOverlap {
         /// The next sequence that can be stored.
         expected: u64,
     },
-    /// Stored before, but so long ago that its offset is no longer known.
-    #[error("duplicate beyond the dedup window: stored before, its offset is no longer known")]
+    /// The batch is already stored, but too long ago for its offset to be known.
+    #[error("duplicate beyond the deduplication window: the batch is stored, but its offset is unknown")]
     DuplicateBeyondWindow,
-    /// The partition has never heard of this producer, or has forgotten it, and the sequence is not 0.
+    /// The partition does not know the producer, or has forgotten it, and the batch cannot start a new sequence.
     #[error("unknown producer: open the producer again and start at sequence 0")]
     UnknownProducer,
-    /// A newer epoch of this producer exists.
+    /// The producer was fenced by a newer epoch.
     #[error("fenced: epoch {got} is older than {current}; another producer of this name has taken over")]
     StaleEpoch {
-        /// The epoch in force.
+        /// The producer's current epoch.
         current: u32,
-        /// What came.
+        /// The batch's epoch.
         got: u32,
     },
-    /// The token that opening returned is older than the dedup horizon.
+    /// The time at which the producer was opened is older than the deduplication horizon.
     #[error("the producer was opened too long ago; open it again")]
     TokenExpired,
-    /// The partition remembers as many producers as it may.
+    /// The partition's producer table is full.
     #[error("too many producers in this partition; try again when idle ones have expired")]
     TooManyProducers,
     /// The topic is being deleted.
     #[error("the topic is being deleted")]
     Sealed,
-    /// The bytes are not a batch of this format. Admission refuses these first.
-    #[error("the bytes are not a batch")]
+    /// The bytes are not a valid batch. Admission normally rejects them before they are proposed.
+    #[error("the batch is malformed")]
     Malformed,
-    /// The partition's disk is at its watermark.
-    #[error("the disk is at its watermark; retention or an operator must free space")]
+    /// The disk of a replica has reached its watermark.
+    #[error("a replica's disk is at its watermark; lower the retention or free disk space")]
     DiskFull,
-    /// The batch is to be delivered later than the topic allows.
-    #[error(
-        "the topic lets messages be delayed by {max_ms} ms at most, these are due {late_ms} ms later than that"
-    )]
+    /// The delivery delay exceeds the topic's maximum.
+    #[error("the delivery delay exceeds the topic's maximum of {max_ms} ms by {late_ms} ms")]
     DelayTooLong {
-        /// The longest delay.
+        /// The topic's maximum delay, in milliseconds.
         max_ms: u64,
-        /// By how much it is passed.
+        /// By how many milliseconds the delay exceeds it.
         late_ms: u64,
     },
 }
 
 impl Refusal {
-    /// The reason as published in `ErrorInfo.reason`.
+    /// The reason as it appears in `ErrorInfo.reason`.
     pub fn reason(&self) -> &'static str {
         match self {
             Refusal::SequenceGap { .. } => "SEQUENCE_GAP",
@@ -83,19 +79,19 @@ impl Refusal {
     }
 }
 
-/// What became of one batch of an entry.
+/// The result of applying one batch of a Raft entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppendOutcome {
-    /// Stored at these offsets by this entry.
+    /// This entry stored the batch.
     Stored {
-        /// The offset of its first message.
+        /// The offset of the batch's first message.
         base: Offset,
     },
-    /// Stored by an earlier entry, at these offsets.
+    /// An earlier entry stored the batch.
     Duplicate {
-        /// The offset of its first message.
+        /// The offset of the batch's first message.
         base: Offset,
     },
-    /// Not stored.
+    /// The batch was rejected.
     Refused(Refusal),
 }

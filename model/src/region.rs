@@ -1,4 +1,4 @@
-//! Regions by name, sets of them, and what a batch says about where it may go.
+//! Region names, sets of regions, and the stamp that limits where a batch is replicated.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits;
 
-/// A region's name: up to [`limits::NAME_BYTES_MAX`] letters, digits, `-`, `_` and `.`.
+/// A region's name: 1 to [`limits::NAME_BYTES_MAX`] ASCII letters, digits, `-`, `_` and `.`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Region(String);
 
-/// The text is no name of a region.
+/// The error for an invalid region name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a region is named by up to {max} letters, digits, `-`, `_` and `.`", max = limits::NAME_BYTES_MAX)]
+#[error("a region name must be 1 to {max} letters, digits, `-`, `_` and `.`", max = limits::NAME_BYTES_MAX)]
 pub struct NotARegion;
 
 impl TryFrom<String> for Region {
@@ -32,25 +32,25 @@ impl From<Region> for String {
 }
 
 impl Region {
-    /// `None` where the text is no name.
+    /// Returns `None` if `name` is not a valid region name.
     pub fn parse(name: &str) -> Option<Self> {
         let fits = !name.is_empty() && name.len() <= limits::NAME_BYTES_MAX;
         let plain = name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
         (fits && plain).then(|| Self(name.to_string()))
     }
 
-    /// The name.
+    /// The region's name.
     pub fn name(&self) -> &str {
         &self.0
     }
 
-    /// Appends the name: its length, one byte, and its bytes.
+    /// Appends the name to `out`, preceded by its length in one byte.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.push(self.0.len() as u8);
         out.extend_from_slice(self.0.as_bytes());
     }
 
-    /// Takes a name off the front. `None` where there is none.
+    /// Decodes a name from the start of `rest` and advances past it. Returns `None` if the input is invalid.
     pub fn decode(rest: &mut &[u8]) -> Option<Self> {
         let (length, tail) = rest.split_first()?;
         let (name, tail) = tail.split_at_checked(usize::from(*length))?;
@@ -72,23 +72,23 @@ impl fmt::Debug for Region {
     }
 }
 
-/// Where something is meant to be, or may be.
+/// A set of regions, used for replication destinations and residency rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegionSet {
-    /// In every region.
+    /// All regions, including those added later.
     #[default]
     Everywhere,
-    /// In these, at most [`limits::REGIONS_MAX`].
+    /// Only these regions, at most [`limits::REGIONS_MAX`].
     Only(BTreeSet<Region>),
 }
 
 impl RegionSet {
-    /// Of these regions alone.
+    /// Creates a set of exactly these regions.
     pub fn only<'a>(regions: impl IntoIterator<Item = &'a Region>) -> Self {
         Self::Only(regions.into_iter().cloned().collect())
     }
 
-    /// Whether it has a region.
+    /// Whether `region` is in the set.
     pub fn contains(&self, region: &Region) -> bool {
         match self {
             Self::Everywhere => true,
@@ -96,8 +96,8 @@ impl RegionSet {
         }
     }
 
-    /// What of it a batch is for that names these regions: none named, all of it. What is no name of a region is in
-    /// no set.
+    /// Intersects the set with the regions that a batch names. If `named` is empty, the set is unchanged. Invalid
+    /// names are ignored.
     pub fn narrowed(&self, named: &[String]) -> Self {
         if named.is_empty() {
             return self.clone();
@@ -106,12 +106,12 @@ impl RegionSet {
         Self::Only(named.filter(|region| self.contains(region)).collect())
     }
 
-    /// Whether its bounds hold, so that it can be encoded.
+    /// Whether the set is within [`limits::REGIONS_MAX`], and so can be encoded.
     pub fn fits(&self) -> bool {
         matches!(self, Self::Everywhere) || self.count() <= limits::REGIONS_MAX
     }
 
-    /// Encoded bytes.
+    /// The encoded size, in bytes.
     pub fn bytes(&self) -> usize {
         match self {
             Self::Everywhere => 1,
@@ -126,7 +126,7 @@ impl RegionSet {
         }
     }
 
-    /// Appends a count, `u8::MAX` for everywhere, then the names in order.
+    /// Appends a count byte, which is `u8::MAX` for [`RegionSet::Everywhere`], and then the names in order.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Everywhere => out.push(u8::MAX),
@@ -137,7 +137,8 @@ impl RegionSet {
         }
     }
 
-    /// Takes a set off the front. `None` where there is none, or one that no build writes.
+    /// Decodes a set from the start of `rest` and advances past it. Returns `None` if the input is invalid or not in
+    /// canonical form.
     pub fn decode(rest: &mut &[u8]) -> Option<Self> {
         let (count, mut tail) = rest.split_first()?;
         let mut regions = BTreeSet::new();
@@ -150,7 +151,7 @@ impl RegionSet {
         }
         for _ in 0..*count {
             let region = Region::decode(&mut tail)?;
-            // One order only: equal sets have equal bytes.
+            // Names must be sorted, so that equal sets have equal encodings.
             if regions.last().is_some_and(|last| *last >= region) {
                 return None;
             }
@@ -161,39 +162,40 @@ impl RegionSet {
     }
 }
 
-/// What the origin stamped on a batch when it applied it. Where it may be is final. For whom it is may grow on its way: by
-/// a region that the namespace got later.
+/// The region sets that the origin attached to a batch when it applied it.
+///
+/// `allowed` is final. `regions` can grow during replication, by a region that was added to the namespace later.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stamp {
-    /// For whom it is meant: what the namespace said, narrowed by the batch's own set.
+    /// The destinations: the namespace's regions, narrowed by those that the batch names.
     pub regions: RegionSet,
-    /// Where its residency lets it be.
+    /// The residency rule: the regions in which the batch may be stored.
     pub allowed: RegionSet,
 }
 
 impl Stamp {
-    /// The stamp of a batch that names these regions, where this one is in force.
+    /// This stamp with its destinations narrowed to the regions that a batch names.
     pub fn narrowed(&self, named: &[String]) -> Self {
         Self { regions: self.regions.narrowed(named), allowed: self.allowed.clone() }
     }
 
-    /// Whether a region is to have it, and may.
+    /// Whether `region` is both a destination and allowed.
     pub fn admits(&self, region: &Region) -> bool {
         self.regions.contains(region) && self.allowed.contains(region)
     }
 
-    /// Whether its bounds hold, so that it can be encoded.
+    /// Whether both sets are within their limit, and so can be encoded.
     pub fn fits(&self) -> bool {
         self.regions.fits() && self.allowed.fits()
     }
 
-    /// Appends both sets.
+    /// Appends both sets to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.regions.encode(out);
         self.allowed.encode(out);
     }
 
-    /// Takes a stamp off the front. `None` where there is none.
+    /// Decodes a stamp from the start of `rest` and advances past it. Returns `None` if the input is invalid.
     pub fn decode(rest: &mut &[u8]) -> Option<Self> {
         Some(Self { regions: RegionSet::decode(rest)?, allowed: RegionSet::decode(rest)? })
     }
@@ -209,9 +211,9 @@ mod tests {
         RegionSet::Only(names.iter().filter_map(|name| Region::parse(name)).collect())
     }
 
-    /// GEO-5: a batch can say that it is for fewer regions, never for more.
+    /// GEO-5: a batch can remove destinations, but never add any.
     #[test]
-    fn a_batch_narrows_and_never_widens() {
+    fn batch_regions_narrow_and_never_widen() {
         let named = ["b", "c", "no/name"].map(str::to_string);
         assert_eq!(set(&["a", "b"]).narrowed(&named), set(&["b"]));
         assert_eq!(RegionSet::Everywhere.narrowed(&named), set(&["b", "c"]));
@@ -221,7 +223,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_stamp_decodes_to_itself_and_any_cut_is_refused(
+        fn stamp_round_trips_and_truncation_is_rejected(
             regions in prop::collection::btree_set("[a-z]{1,5}", 0..5), allowed in prop::bool::ANY, cut: usize,
         ) {
             let names = regions.iter().filter_map(|name| Region::parse(name)).collect();
@@ -237,7 +239,7 @@ mod tests {
         }
 
         #[test]
-        fn whatever_decodes_encodes_to_the_same_bytes(bytes in prop::collection::vec(0u8..4, 0..12)) {
+        fn region_set_encoding_is_canonical(bytes in prop::collection::vec(0u8..4, 0..12)) {
             let mut rest = &bytes[..];
             if let Some(set) = RegionSet::decode(&mut rest) {
                 let mut again = Vec::new();

@@ -1,12 +1,12 @@
-//! A subscription: its kind, its rules, and what is decided about its messages.
+//! Subscription kinds, delivery rules, and the settlements that record acks and nacks.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ranges::OffsetRange;
 use crate::{LogId, Offset, Region, UnixMs};
 
-/// One life of a subscription: the control index at which it was created. Created anew it has another one, so
-/// what was meant for the old life is refused.
+/// The id of a subscription, which is the control index of its creation. A subscription that is deleted and created
+/// again has a new id, so requests for the old one are rejected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SubscriptionId(pub u64);
@@ -17,59 +17,63 @@ impl std::fmt::Display for SubscriptionId {
     }
 }
 
-/// Where and when somebody created a subscription that regions share: ids mean nothing in another region. In order of age:
-/// of two of one name the older one stays.
+/// When and where a replicated subscription was created. It identifies the subscription across regions, where ids
+/// have no meaning.
+///
+/// Births are ordered by age. Of two subscriptions with one name, the older survives.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Birth {
-    /// When, by the clocks of that region.
+    /// The creation time, by the clocks of that region.
     pub at: UnixMs,
-    /// In which region.
+    /// The region where the subscription was created.
     pub region: Region,
-    /// The control index there.
+    /// The control index of the creation in that region.
     pub index: u64,
 }
 
-/// Who gets which message.
+/// How a subscription distributes messages among its consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum SubscriptionKind {
-    /// One consumer gets everything; a second one is refused.
+    /// One consumer receives all messages. A second consumer is rejected.
     Exclusive,
-    /// One consumer for each partition gets everything; the others stand by, by priority.
+    /// In each partition, one consumer receives all messages. The others stand by, and take over in order of
+    /// priority.
     Failover,
     /// Each message goes to one of the consumers.
     Shared,
-    /// Each key goes to one of the consumers, and moves only after its earlier messages are settled.
+    /// All messages of a key go to one consumer. A key moves to another consumer only after its earlier messages are
+    /// settled.
     KeyShared,
 }
 
 impl SubscriptionKind {
-    /// Whether one consumer owns the partition, so that acks of an earlier owner are fenced.
+    /// Whether a single consumer owns each partition, so that the acks of a previous owner are fenced.
     pub fn is_owned(self) -> bool {
         matches!(self, SubscriptionKind::Exclusive | SubscriptionKind::Failover)
     }
 }
 
-/// How long a message that was refused by its consumer waits before it is delivered again.
+/// The delay before a message is redelivered after a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Backoff {
-    /// `step_ms` after the first attempt, twice that after the second, never more than `max_ms`.
+    /// The delay is `step_ms` times the number of failed attempts, up to `max_ms`.
     Linear {
-        /// Added with each attempt.
+        /// The increase with each failed attempt, in milliseconds.
         step_ms: u64,
-        /// The longest wait.
+        /// The maximum delay, in milliseconds.
         max_ms: u64,
     },
-    /// `first_ms` after the first attempt, doubled with each, never more than `max_ms`.
+    /// The delay starts at `first_ms` and doubles with each further failed attempt, up to `max_ms`.
     Exponential {
-        /// After the first attempt.
+        /// The delay after the first failed attempt, in milliseconds.
         first_ms: u64,
-        /// The longest wait.
+        /// The maximum delay, in milliseconds.
         max_ms: u64,
     },
 }
 
 impl Backoff {
-    /// How long to wait after so many attempts (from 1).
+    /// The delay in milliseconds after `attempts` failed attempts. 0 counts as 1.
     pub fn after(self, attempts: u32) -> u64 {
         let attempts = attempts.max(1);
         match self {
@@ -88,16 +92,17 @@ impl Default for Backoff {
     }
 }
 
-/// The rules of a subscription, as every partition of its topic knows them.
+/// The delivery rules of a subscription, which every partition of its topic stores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscriptionRules {
-    /// Who gets which message.
+    /// How messages are distributed among consumers.
     pub kind: SubscriptionKind,
-    /// How long a consumer may hold a message without a word, in milliseconds.
+    /// How long a consumer can hold a message without acking, nacking or extending it, in milliseconds.
     pub lease_ms: u64,
-    /// When a refused message is delivered again.
+    /// The delay before a redelivery.
     pub backoff: Backoff,
-    /// After so many attempts a message goes to the dead-letter topic. `None`: it is tried for ever.
+    /// The number of failed attempts after which a message moves to the retry or dead-letter topic. With `None`, it
+    /// is redelivered indefinitely.
     pub attempts_max: Option<u32>,
 }
 
@@ -112,96 +117,101 @@ impl Default for SubscriptionRules {
     }
 }
 
-/// Where a message stands in what a subscription delivers: delayed ones in order of time, then of offset. In the
-/// main lane the time is zero, so places there are in order of offsets, and before every delayed one.
+/// The position of a message in a subscription's delivery order.
+///
+/// Delayed messages are ordered by delivery time and then by offset. Ordinary messages have time zero, so they are
+/// ordered by offset and sort before all delayed ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Place {
-    /// When the message is due; zero for a message of the main lane.
+    /// The delivery time of a delayed message, or zero for an ordinary one.
     pub deliver_at: UnixMs,
-    /// Which message.
+    /// The message's offset.
     pub offset: Offset,
 }
 
 impl Place {
-    /// In the main lane.
+    /// The position of an ordinary message, which is not delayed.
     pub fn main(offset: Offset) -> Self {
         Self { deliver_at: UnixMs(0), offset }
     }
 
-    /// Whether it is one of the delayed lane.
+    /// Whether this is the position of a delayed message.
     pub fn is_delayed(self) -> bool {
         self.deliver_at > UnixMs(0)
     }
 }
 
-/// An attempt that failed: a consumer refused the message, or its lease ran out.
+/// A failed attempt: a consumer nacked the message, or its lease expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Nack {
-    /// Which message.
+    /// The message's offset.
     pub offset: Offset,
-    /// Not to be delivered again before this.
+    /// The earliest time for a redelivery.
     pub not_before: UnixMs,
 }
 
-/// A message that leaves for another topic after its last attempt.
+/// A message that moves to another topic after its last attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetter {
-    /// Which message.
+    /// The message's offset.
     pub offset: Offset,
-    /// The history of the partition that it goes to.
+    /// The log of the destination partition.
     pub destination: LogId,
 }
 
-/// Delayed messages that lie next to each other and have the same time.
+/// Consecutive delayed messages with the same delivery time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DelayedRange {
-    /// When they were to be delivered, as their batch says.
+    /// The delivery time in their batch header.
     pub deliver_at: UnixMs,
-    /// Which messages.
+    /// Their offsets.
     pub range: OffsetRange,
 }
 
-/// What is decided about delayed messages. Whoever makes it has read their rows: the partition cannot, and believes
-/// which message has which time. A wrong time settles nothing that exists: the message is delivered again.
+/// The part of a [`Settlement`] that concerns delayed messages.
+///
+/// The leader builds it from the delay index. The state machine cannot read that index, and so trusts the delivery
+/// times given here. A wrong time matches no existing message, which is therefore redelivered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DelayedSettlement {
-    /// Delayed messages that the reader of the main lane came across, in order: settled there and pending here.
-    /// Named before, or in the same settlement as, an ack that goes past them.
+    /// Delayed messages that dispatch has passed while reading in offset order, in ascending order. They become
+    /// settled in the offset order and pending in the delay order. They must be listed no later than in the
+    /// settlement whose ack goes past them.
     pub passed: Vec<OffsetRange>,
-    /// Acked.
+    /// Acked messages.
     pub acked: Vec<DelayedRange>,
-    /// Too old to be delivered: settled, and counted apart.
+    /// Expired messages, which are settled and counted separately.
     pub expired: Vec<DelayedRange>,
-    /// Attempts that failed, each with the time of its message.
+    /// Failed attempts, each with the delivery time of its message.
     pub nacked: Vec<(UnixMs, Nack)>,
-    /// Attempts that were the last, each with the time of its message.
+    /// Messages that failed their last attempt, each with its delivery time.
     pub dead: Vec<(UnixMs, DeadLetter)>,
-    /// Every message before this place is settled, by this settlement or before: nothing before it needs to be
-    /// remembered. Believed; a message that it passes over wrongly stays in the backlog's number, and a seek
-    /// brings it back.
+    /// The new floor of the delay order: all messages before it are settled, by this settlement or an earlier one,
+    /// and need not be tracked. The state machine trusts it. A message that it wrongly passes stays in the backlog
+    /// count, and a seek brings it back.
     pub floor: Option<Place>,
 }
 
-/// What is decided about messages of one subscription in one partition. Committed as a whole.
+/// Acks, nacks, expiries and dead letters of one subscription in one partition, which are committed atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settlement {
-    /// Everything in the main lane below is acked. Delayed messages are not meant: those that a consumer had and
-    /// meant too are named in `delayed`.
+    /// Acks all ordinary messages below this offset. It does not cover delayed messages, which must be listed in
+    /// `delayed`.
     pub cumulative: Option<Offset>,
-    /// Acked one by one or in ranges.
+    /// Individually acked ranges.
     pub acked: Vec<OffsetRange>,
-    /// Too old to be delivered: settled, and counted apart.
+    /// Expired messages, which are settled and counted separately.
     pub expired: Vec<OffsetRange>,
-    /// Attempts that failed.
+    /// Failed attempts.
     pub nacked: Vec<Nack>,
-    /// Attempts that were the last.
+    /// Messages that failed their last attempt.
     pub dead: Vec<DeadLetter>,
-    /// Of the delayed lane.
+    /// The changes to delayed messages.
     pub delayed: DelayedSettlement,
 }
 
 impl Settlement {
-    /// How many ranges, nacks and dead letters it names.
+    /// The total number of ranges, nacks and dead letters.
     pub fn items(&self) -> usize {
         let main = self.acked.len() + self.expired.len() + self.nacked.len() + self.dead.len();
         let delayed = &self.delayed;
@@ -212,7 +222,7 @@ impl Settlement {
             + delayed.dead.len()
     }
 
-    /// Whether it says of no message more than that it expired, or that its time is still to come.
+    /// Whether the settlement only expires messages or passes delayed ones.
     pub fn only_expires(&self) -> bool {
         let delayed = &self.delayed;
         let main = self.cumulative.is_none() && self.acked.is_empty();
@@ -221,18 +231,18 @@ impl Settlement {
         main && failed && late && delayed.floor.is_none()
     }
 
-    /// Whether nothing is decided.
+    /// Whether the settlement changes nothing.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// Attempts of one message.
+/// The failed attempts of one message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempts {
-    /// How many failed.
+    /// The number of failed attempts.
     pub count: u32,
-    /// Not to be delivered again before this.
+    /// The earliest time for a redelivery.
     pub not_before: UnixMs,
 }
 
@@ -241,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn backoff_grows_to_its_bound_and_no_further() {
+    fn backoff_grows_up_to_its_maximum() {
         let linear = Backoff::Linear { step_ms: 100, max_ms: 250 };
         assert_eq!([1, 2, 3, u32::MAX].map(|n| linear.after(n)), [100, 200, 250, 250]);
         let doubling = Backoff::Exponential { first_ms: 100, max_ms: 1_000 };

@@ -1,82 +1,82 @@
-//! The desired state of a region: nodes, topics, and where the copies of each partition live.
+//! The desired state of a cluster: its nodes, its topics and the placement of their replicas.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{GroupId, Incarnation, LogId, NodeId, ReplicaId, Times, TopicName, UnixMs};
 
-/// Where a node can be reached.
+/// The advertised addresses of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeAddresses {
-    /// For clients: `host:port` of the gRPC client listener.
+    /// The `host:port` of the client listener.
     pub client: String,
-    /// For other nodes: `host:port` of the raft listener.
+    /// The `host:port` of the Raft listener.
     pub raft: String,
 }
 
-/// A node as the control group knows it.
+/// A node's registration in the control group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// Its number.
+    /// The node's id.
     pub node: NodeId,
-    /// The life of its data folder. Another one means: the disk was wiped.
+    /// The incarnation of the node's data directory. A new one means that the disk was wiped.
     pub incarnation: Incarnation,
-    /// Where it listens.
+    /// The node's advertised addresses.
     pub addresses: NodeAddresses,
-    /// The failure zone: copies of a partition are spread over zones.
+    /// The node's failure zone. A partition's replicas are spread over zones.
     pub zone: String,
-    /// Its copy of the control group.
+    /// The node's replica of the control group.
     pub control_replica: ReplicaId,
 }
 
-/// One copy of a partition.
+/// One replica of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Replica {
-    /// Its Raft node id.
+    /// The replica's Raft member id.
     pub replica: ReplicaId,
-    /// The node it lives on.
+    /// The node that hosts the replica.
     pub node: NodeId,
-    /// The life of that node's disk for which this copy was minted.
+    /// The incarnation of that node's data directory for which the replica was created.
     pub incarnation: Incarnation,
 }
 
-/// Where a partition lives, and which of its copies may found the group.
+/// The desired replicas and leader of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// The Raft group.
+    /// The partition's Raft group.
     pub group: GroupId,
-    /// The history, minted with the group.
+    /// The id of the partition's log, generated with the group.
     pub log: LogId,
-    /// The copies that should exist.
+    /// The replicas that should exist.
     pub replicas: Vec<Replica>,
-    /// The copies named when the group was created: only these may initialize it.
+    /// The replicas that the group was created with. Only they may initialize it.
     pub founders: Vec<ReplicaId>,
     /// The node that should lead when it can.
     pub preferred_leader: NodeId,
 }
 
-/// What is removed from a partition, and when. `None` keeps for ever.
+/// The retention limits of a partition. With neither limit, messages are kept forever.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
-    /// Messages older than this may be removed, in milliseconds.
+    /// Messages older than this many milliseconds can be removed.
     pub age_ms: Option<u64>,
-    /// The oldest messages beyond this size of a partition may be removed, in bytes of stored batches.
+    /// The oldest messages can be removed while the partition's stored batches exceed this many bytes.
     pub bytes: Option<u64>,
 }
 
-/// What a topic says about when its messages are delivered to subscriptions. `None`: as by default.
+/// The delay and expiry settings of a topic or namespace. A field that is `None` is inherited, or has its default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryPolicy {
-    /// The longest delay that a message may ask for, in milliseconds. By default
+    /// The longest delivery delay that a message can request, in milliseconds. The default is
     /// [`limits::DELAY_MS_DEFAULT`](crate::limits::DELAY_MS_DEFAULT).
     pub delay_ms_max: Option<u64>,
-    /// How long a message that says nothing lives, in milliseconds: after its append, or where it is delayed, after it
-    /// is due. By default for ever.
+    /// The time to live of messages without their own expiry, in milliseconds. It is counted from the append or, for
+    /// a delayed message, from its delivery time. By default messages do not expire.
     pub ttl_ms: Option<u64>,
 }
 
 impl DeliveryPolicy {
-    /// The field that makes no sense, if there is one: each is between 1 and
-    /// [`limits::DELAY_MS_MAX`](crate::limits::DELAY_MS_MAX).
+    /// The name of the first invalid field, if any. Each must be from 1 to
+    /// [`limits::DELAY_MS_MAX`](crate::limits::DELAY_MS_MAX), inclusive.
     pub fn wrong_field(&self) -> Option<&'static str> {
         let fits = |ms: Option<u64>| ms.is_none_or(|ms| (1..=crate::limits::DELAY_MS_MAX).contains(&ms));
         match (fits(self.delay_ms_max), fits(self.ttl_ms)) {
@@ -86,60 +86,61 @@ impl DeliveryPolicy {
         }
     }
 
-    /// What this one says, and where it says nothing, the other.
+    /// This policy, with its unset fields taken from `other`.
     pub fn or(self, other: Self) -> Self {
         Self { delay_ms_max: self.delay_ms_max.or(other.delay_ms_max), ttl_ms: self.ttl_ms.or(other.ttl_ms) }
     }
 
-    /// The longest delay.
+    /// The effective maximum delivery delay, in milliseconds.
     pub fn delay_ms_max(&self) -> u64 {
         self.delay_ms_max.unwrap_or(crate::limits::DELAY_MS_DEFAULT)
     }
 
-    /// When a message expires that says so itself or not. Zero: never.
-    pub fn expire_at(&self, said: Times, appended_at: UnixMs) -> UnixMs {
+    /// The effective expiry time of a message: its own if it has one, and otherwise the one that the TTL gives. Zero
+    /// means never.
+    pub fn expire_at(&self, times: Times, appended_at: UnixMs) -> UnixMs {
         match self.ttl_ms {
-            Some(ttl) if said.expire_at == UnixMs(0) => said.deliver_at.max(appended_at).plus_ms(ttl),
-            _ => said.expire_at,
+            Some(ttl) if times.expire_at == UnixMs(0) => times.deliver_at.max(appended_at).plus_ms(ttl),
+            _ => times.expire_at,
         }
     }
 }
 
-/// What becomes of messages that a durable subscription waits for, once retention is to remove them.
+/// What retention does with messages that a durable subscription has not settled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BacklogPolicy {
-    /// They stay until they are settled, and hold what lies behind them where there are too many to be carried along.
+    /// Keep them until they are settled. If there are too many to relocate, all later messages are kept too.
     #[default]
     Hold,
-    /// They go, and the subscription keeps a record of which.
+    /// Remove them. The subscription records them as dropped.
     Drop,
 }
 
-/// What a namespace says of the messages in its topics, where these say nothing themselves.
+/// The policy that applies to a namespace's topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespacePolicy {
-    /// When they are delivered.
+    /// The delivery settings for topics that do not set their own.
     pub delivery: DeliveryPolicy,
-    /// What becomes of a backlog.
+    /// Whether retention waits for unsettled messages.
     pub backlog: BacklogPolicy,
-    /// The control index of its last change: the etag. 0: it never said anything.
+    /// The control index of the last change, which serves as the etag. 0 if the policy was never set.
     pub version: u64,
 }
 
-/// A topic: its settings and its partitions.
+/// A topic's settings and partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
-    /// Its full name.
+    /// The topic's full name.
     pub name: TopicName,
-    /// How many copies each partition has.
+    /// The number of replicas of each partition.
     pub replication: u32,
-    /// What is kept.
+    /// The retention limits of each partition.
     pub retention: Retention,
-    /// In order of the partition number.
+    /// The partitions, ordered by number.
     pub partitions: Vec<Placement>,
-    /// The control index of its last change: the etag.
+    /// The control index of the last change, which serves as the etag.
     pub version: u64,
-    /// Being deleted: its partitions are sealed.
+    /// Whether the topic is being deleted, in which case its partitions are sealed.
     pub deleting: bool,
 }
 
@@ -148,20 +149,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topics_own_word_wins() {
+    fn topic_delivery_policy_overrides_the_namespace() {
         let namespace = DeliveryPolicy { delay_ms_max: Some(5), ttl_ms: Some(6) };
         let own = DeliveryPolicy { delay_ms_max: None, ttl_ms: Some(7) };
         assert_eq!(own.or(namespace), DeliveryPolicy { delay_ms_max: Some(5), ttl_ms: Some(7) });
     }
 
     #[test]
-    fn a_topic_says_when_messages_expire_that_say_nothing() {
+    fn topic_ttl_applies_to_messages_without_expiry() {
         let policy = DeliveryPolicy { ttl_ms: Some(10), ..DeliveryPolicy::default() };
-        let said =
+        let times =
             |deliver_at, expire_at| Times { deliver_at: UnixMs(deliver_at), expire_at: UnixMs(expire_at) };
-        assert_eq!(policy.expire_at(said(0, 0), UnixMs(100)), UnixMs(110));
-        assert_eq!(policy.expire_at(said(500, 0), UnixMs(100)), UnixMs(510));
-        assert_eq!(policy.expire_at(said(0, 900), UnixMs(100)), UnixMs(900));
-        assert_eq!(DeliveryPolicy::default().expire_at(said(0, 0), UnixMs(100)), UnixMs(0));
+        assert_eq!(policy.expire_at(times(0, 0), UnixMs(100)), UnixMs(110));
+        assert_eq!(policy.expire_at(times(500, 0), UnixMs(100)), UnixMs(510));
+        assert_eq!(policy.expire_at(times(0, 900), UnixMs(100)), UnixMs(900));
+        assert_eq!(DeliveryPolicy::default().expire_at(times(0, 0), UnixMs(100)), UnixMs(0));
     }
 }

@@ -1,4 +1,4 @@
-//! The cluster id as gRPC metadata: a request names the cluster it is meant for, a response the one that answered.
+//! The cluster id as gRPC metadata, which names a request's target cluster and a response's source.
 
 use meridian_model::ClusterId;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
@@ -8,7 +8,7 @@ use crate::v1::{ErrorReason, Failure};
 /// The metadata key. Its value is the id as `meridian status` prints it: 32 hexadecimal digits.
 pub const KEY: &str = "meridian-cluster-id";
 
-/// Names `cluster` in the headers of a request or a response.
+/// Sets the cluster id in the headers of a request or response.
 pub fn set(headers: &mut HeaderMap, cluster: ClusterId) {
     // Hexadecimal digits are always a valid header value.
     if let Ok(value) = HeaderValue::try_from(cluster.to_string()) {
@@ -16,20 +16,20 @@ pub fn set(headers: &mut HeaderMap, cluster: ClusterId) {
     }
 }
 
-/// The cluster that the headers name, if any.
+/// Returns the cluster id in the headers, if there is one.
 ///
-/// Errors: `INVALID_ARGUMENT` for a value that is not 32 hexadecimal digits.
+/// Fails with `INVALID_ARGUMENT` if the value is not 32 hexadecimal digits.
 pub fn get(headers: &HeaderMap) -> Result<Option<ClusterId>, Failure> {
     let Some(value) = headers.get(KEY) else { return Ok(None) };
     let is_id = |text: &&str| text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     let number = value.to_str().ok().filter(is_id).and_then(|text| u128::from_str_radix(text, 16).ok());
     match number {
         Some(number) => Ok(Some(ClusterId::from_u128(number))),
-        None => Err(Failure::invalid(KEY, "a cluster id is 32 hexadecimal digits")),
+        None => Err(Failure::invalid(KEY, "a cluster id must be 32 hexadecimal digits")),
     }
 }
 
-/// The refusal of a request for the cluster `expected` that reached `node`, which belongs to `actual`.
+/// The `WRONG_CLUSTER` failure for a request to the cluster `expected` that reached `node` of the cluster `actual`.
 pub fn mismatch(node: &str, expected: ClusterId, actual: ClusterId) -> Failure {
     let message = format!("{node} belongs to cluster {actual}, and the request is for cluster {expected}");
     Failure::new(ErrorReason::WrongCluster, message).with("expected", expected).with("current", actual)

@@ -1,15 +1,15 @@
-//! How messages become frames and back: prost's way, with room for a whole message before it is written.
+//! A prost codec for tonic that reserves buffer space for a whole message before encoding it.
 //!
-//! A buffer that grows while half a megabyte is written into it copies what it has again and again.
+//! Otherwise the buffer grows, and is copied, repeatedly while a large message is written.
 
 use std::marker::PhantomData;
 
 use prost::Message;
 use tonic::Status;
-use tonic::codec::{BufferSettings, Codec as Port, EncodeBuf, Encoder as EncoderPort};
+use tonic::codec::{BufferSettings, Codec as TonicCodec, EncodeBuf, Encoder as TonicEncoder};
 use tonic_prost::{ProstCodec, ProstDecoder};
 
-/// What the generated clients and servers use.
+/// The codec of the generated clients and servers. It encodes `T` and decodes `U`.
 #[derive(Clone, Copy, Debug)]
 pub struct Codec<T, U>(PhantomData<(T, U)>);
 
@@ -19,7 +19,7 @@ impl<T, U> Default for Codec<T, U> {
     }
 }
 
-impl<T, U> Port for Codec<T, U>
+impl<T, U> TonicCodec for Codec<T, U>
 where
     T: Message + Send + 'static,
     U: Message + Default + Send + 'static,
@@ -38,11 +38,11 @@ where
     }
 }
 
-/// Writes messages.
+/// Encodes a message after reserving its full length.
 #[derive(Clone, Copy, Debug)]
 pub struct Encoder<T>(PhantomData<T>);
 
-impl<T: Message> EncoderPort for Encoder<T> {
+impl<T: Message> TonicEncoder for Encoder<T> {
     type Item = T;
     type Error = Status;
 

@@ -1,5 +1,7 @@
-//! One error model for every RPC: a published reason, details, a retry hint. In a stream it travels as
-//! [`Failure`], elsewhere as a gRPC status that carries `ErrorInfo`, `RetryInfo` and `BadRequest`.
+//! The error model of all RPCs: a reason, named details and a retry hint.
+//!
+//! Inside a stream an error is a [`Failure`]. Elsewhere it is a gRPC status with `ErrorInfo`, `RetryInfo` and
+//! `BadRequest` details.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -12,13 +14,13 @@ use crate::v1::{ErrorReason, Failure};
 /// The `domain` of every `ErrorInfo`.
 pub const DOMAIN: &str = "meridian";
 
-/// The longest message, in bytes. Messages quote requests, and a status travels in trailers, of which gRPC libraries accept
-/// 8 KiB by default. It holds the message up to three times, once of them percent-encoded.
+/// The maximum length of an error message. Messages quote requests, and a status is sent in trailers, which gRPC
+/// libraries limit to 8 KiB by default. The trailers contain the message up to three times, once percent-encoded.
 const MESSAGE_BYTES_MAX: usize = 1024;
-/// The longest value of a named detail, in bytes.
+/// The maximum length of the value of a named detail.
 const DETAIL_BYTES_MAX: usize = meridian_model::limits::ADDRESS_BYTES_MAX;
 
-/// `text` in at most `bytes_max` bytes. The middle is left out, because the end often says what to do.
+/// Shortens `text` to at most `bytes_max` bytes. It cuts the middle, because the end often says what to do.
 pub fn abridged(text: String, bytes_max: usize) -> String {
     const GAP: &str = " [...] ";
     if text.len() <= bytes_max {
@@ -31,7 +33,7 @@ pub fn abridged(text: String, bytes_max: usize) -> String {
 }
 
 impl Failure {
-    /// A failure with this reason; whether a retry can help follows from the reason. A long message is abridged.
+    /// Creates a failure whose retry hint follows from `reason`. A long message is abridged.
     pub fn new(reason: ErrorReason, message: impl Into<String>) -> Self {
         let retry_after_ms = match reason {
             ErrorReason::Unavailable | ErrorReason::ReplicaUnavailable | ErrorReason::Indeterminate => 100,
@@ -50,18 +52,18 @@ impl Failure {
         }
     }
 
-    /// The same failure with a named detail.
+    /// Adds a named detail. A long value is abridged.
     pub fn with(mut self, name: &str, value: impl ToString) -> Self {
         self.metadata.insert(name.to_string(), abridged(value.to_string(), DETAIL_BYTES_MAX));
         self
     }
 
-    /// A wrong field of a request.
+    /// Creates an `INVALID_ARGUMENT` failure for a field of a request.
     pub fn invalid(field: &str, why: impl ToString) -> Self {
         Self::new(ErrorReason::InvalidArgument, format!("{field}: {}", why.to_string())).with("field", field)
     }
 
-    /// As a gRPC status.
+    /// Converts the failure to a gRPC status with error details.
     pub fn into_status(self) -> Status {
         let reason = self.reason();
         let mut details = ErrorDetails::new();
@@ -79,8 +81,11 @@ impl Failure {
         Status::with_error_details(code_of(reason), self.message, details)
     }
 
-    /// Back from a gRPC status. A status that Meridian did not make becomes `UNAVAILABLE` where the
-    /// connection failed and `INTERNAL` otherwise.
+    /// Converts any gRPC status to a failure.
+    ///
+    /// If the status has no Meridian details, its code decides the reason: `UNAVAILABLE` for connection failures and
+    /// timeouts, `THROTTLED` for exhausted resources, `INVALID_ARGUMENT` for invalid or out-of-range arguments, and
+    /// otherwise `INTERNAL`.
     pub fn from_status(status: &Status) -> Self {
         Self::told_by(status).unwrap_or_else(|| {
             let reason = match status.code() {
@@ -93,14 +98,16 @@ impl Failure {
             };
             match (status.code(), status.message()) {
                 (Code::Unimplemented, "") => {
-                    Failure::new(reason, "the node does not serve this call: it runs an older release, or this is another of its listeners")
+                    let why = "the node does not serve this call: it runs an older release, or this is the \
+                               wrong listener";
+                    Failure::new(reason, why)
                 }
                 (_, message) => Failure::new(reason, message),
             }
         })
     }
 
-    /// Back from a gRPC status, if Meridian made it.
+    /// Converts a gRPC status to a failure, or returns `None` if it has no `ErrorInfo` of Meridian's domain.
     pub fn told_by(status: &Status) -> Option<Self> {
         let info = status.get_details_error_info().filter(|info| info.domain == DOMAIN)?;
         let reason = ErrorReason::from_str_name(&format!("ERROR_REASON_{}", info.reason));
@@ -119,7 +126,7 @@ impl From<Failure> for Status {
     }
 }
 
-/// The reason as `ErrorInfo` spells it: without its prefix.
+/// The reason as it appears in `ErrorInfo`, without the `ERROR_REASON_` prefix.
 pub fn short_name(reason: ErrorReason) -> &'static str {
     reason.as_str_name().trim_start_matches("ERROR_REASON_")
 }
@@ -170,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_reason_survives_the_trip_through_a_status() {
+    fn every_reason_round_trips_through_a_status() {
         for number in 1..=38 {
             let reason = ErrorReason::try_from(number).expect("a published reason");
             let sent = Failure::new(reason, "why").with("node", 3);
@@ -190,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_field_is_named_twice() {
+    fn invalid_field_is_named_in_bad_request() {
         let status = Failure::invalid("topic", "the name is empty").into_status();
         assert_eq!(status.code(), Code::InvalidArgument);
         let bad = status.get_details_bad_request().expect("BadRequest");

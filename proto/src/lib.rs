@@ -1,6 +1,6 @@
-//! The wire: generated from the `.proto` files beside this crate, and conversions to the model. Nothing else.
+//! Meridian's gRPC API: code generated from the `.proto` files, the error model, and conversions to model types.
 //!
-//! `cargo xtask codegen` writes `src/generated`; CI checks that it is up to date.
+//! `cargo xtask codegen` writes `src/generated`, and CI checks that it is up to date.
 #![forbid(unsafe_code)]
 
 pub mod cluster_id;
@@ -9,7 +9,7 @@ pub mod failure;
 pub mod requests;
 pub mod subscription;
 
-/// The packages as they are named on the wire, so that one can speak of another.
+/// Mirrors the protobuf package hierarchy, which the generated code needs for references between packages.
 #[allow(missing_docs, clippy::all, clippy::too_many_lines, unreachable_pub)]
 mod meridian {
     pub mod v1 {
@@ -32,14 +32,14 @@ mod meridian {
     }
 }
 
-/// What operators speak.
+/// The admin API.
 pub use meridian::admin::v1 as admin;
-/// What regions speak to each other.
+/// The protocol between regions. Not for clients.
 pub use meridian::geo::v1 as geo;
-/// What nodes of a region speak among themselves.
+/// The protocol between the nodes of a cluster. Not for clients.
 pub use meridian::internal::v1 as internal;
-/// What clients speak: publish, read, subscribe, metadata.
+/// The client API: publishing, reading, subscribing and topic lookup.
 pub use meridian::v1;
 
-/// The encoded file descriptors of what clients speak, for server reflection.
+/// The encoded file descriptors of the client and admin APIs, for server reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");

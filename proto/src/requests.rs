@@ -1,4 +1,4 @@
-//! From the wire's requests to what the rooms understand: what a request must pass before anything is done for it.
+//! Validates the fields of requests and converts them to model types.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tonic::Status;
 use crate::admin;
 use crate::v1::{ErrorReason, Failure, PlainMessages, plain_messages, read_request};
 
-/// A topic name.
+/// Parses a topic name. Fails with `INVALID_ARGUMENT` for the invalid part.
 pub fn topic_name(name: &str) -> Result<TopicName, Failure> {
     TopicName::parse(name).map_err(|error| match &error {
         NameError::Shape { .. } => Failure::invalid("topic", error.to_string().trim_start_matches("topic: ")),
@@ -26,7 +26,10 @@ pub fn topic_name(name: &str) -> Result<TopicName, Failure> {
     })
 }
 
-/// Plain messages as one batch of nobody in particular. `now` is when it was made.
+/// Encodes plain messages as one batch without a producer id, published at `now`.
+///
+/// Fails with `TOO_LARGE` if a message or the batch exceeds a limit, and with `INVALID_ARGUMENT` if there are no
+/// messages or they expire before they are due.
 pub fn pack(messages: PlainMessages, now: UnixMs) -> Result<Bytes, Failure> {
     let times = times(&messages, now)?;
     let builder = BatchBuilder::new(Codec::None).published_at(now);
@@ -38,7 +41,7 @@ pub fn pack(messages: PlainMessages, now: UnixMs) -> Result<Bytes, Failure> {
         if !builder.fits(&message) {
             return Err(Failure::new(
                 ErrorReason::TooLarge,
-                "messages: together they do not fit into one batch",
+                "messages: too many or too large for one batch; split the request",
             ));
         }
         builder.push(&message);
@@ -47,7 +50,7 @@ pub fn pack(messages: PlainMessages, now: UnixMs) -> Result<Bytes, Failure> {
     Ok(batch.into_bytes())
 }
 
-/// When plain messages may be delivered that are published now.
+/// Resolves the delivery and expiry times of plain messages that are published at `now`.
 fn times(messages: &PlainMessages, now: UnixMs) -> Result<Times, Failure> {
     let after = |ms: u64| When::After(Duration::from_millis(ms));
     let deliver = messages.deliver.map(|deliver| match deliver {
@@ -58,11 +61,11 @@ fn times(messages: &PlainMessages, now: UnixMs) -> Result<Times, Failure> {
         plain_messages::Expire::ExpireAtMs(at) => When::At(UnixMs(at)),
         plain_messages::Expire::TtlMs(ms) => after(ms),
     });
-    let said = Message { deliver, expire, ..Message::default() };
-    said.times(now).map_err(|error| Failure::invalid("expire", error))
+    let message = Message { deliver, expire, ..Message::default() };
+    message.times(now).map_err(|error| Failure::invalid("expire", error))
 }
 
-/// Where a reading session begins.
+/// Converts the start position of a read. The default is the oldest retained message.
 pub fn start(start: Option<read_request::Start>) -> Start {
     match start {
         Some(read_request::Start::Offset(offset)) => Start::Offset(Offset(offset)),
@@ -72,37 +75,39 @@ pub fn start(start: Option<read_request::Start>) -> Start {
     }
 }
 
-/// What is kept of a topic; nothing said: everything.
+/// Converts retention limits. `None` keeps all messages.
 pub fn retention(retention: Option<admin::Retention>) -> Retention {
     let retention = retention.unwrap_or_default();
     Retention { age_ms: retention.age_ms, bytes: retention.bytes }
 }
 
-/// When a topic's messages are delivered; nothing said: as by default.
+/// Converts delivery settings. `None` leaves both unset.
 pub fn delivery(delivery: Option<admin::TopicDelivery>) -> DeliveryPolicy {
     let delivery = delivery.unwrap_or_default();
     DeliveryPolicy { delay_ms_max: delivery.delay_ms_max, ttl_ms: delivery.ttl_ms }
 }
 
-/// The same on the wire.
+/// Converts delivery settings to their protobuf form.
 pub fn delivery_to_wire(delivery: DeliveryPolicy) -> admin::TopicDelivery {
     admin::TopicDelivery { delay_ms_max: delivery.delay_ms_max, ttl_ms: delivery.ttl_ms }
 }
 
-/// The version that a change expects, if it expects one.
+/// Parses an etag into the version that a change expects. An empty etag expects none.
 pub fn expected_version(etag: &str) -> Result<Option<u64>, Failure> {
     match etag {
         "" => Ok(None),
         etag => match etag.parse() {
             Ok(version) => Ok(Some(version)),
-            Err(_) => Err(Failure::invalid("etag", "not an etag of this cluster")),
+            Err(_) => {
+                Err(Failure::invalid("etag", "not a valid etag; use the one that the resource returned"))
+            }
         },
     }
 }
 
-/// A producer's identity, 16 bytes.
+/// Parses a producer id, which must have 16 bytes.
 pub fn producer(id: &[u8]) -> Result<ProducerId, Status> {
-    id.try_into().map(ProducerId).map_err(|_| Status::invalid_argument("producer_id"))
+    id.try_into().map(ProducerId).map_err(|_| Status::invalid_argument("producer_id: must be 16 bytes"))
 }
 
 #[cfg(test)]
@@ -125,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_messages_are_delivered_when_they_say() {
+    fn plain_messages_keep_their_delivery_and_expiry_times() {
         use plain_messages::{Deliver, Expire};
         assert_eq!(packed(None, None), Ok((0, 0)));
         let (after, ttl) = (Some(Deliver::DeliverAfterMs(500)), Some(Expire::TtlMs(20)));

@@ -1,14 +1,14 @@
-//! Subscriptions between the wire and the model: kinds, rules, and where one begins.
+//! Converts subscription kinds and rules between their protobuf and model types.
 
 use meridian_model::subscription::{Backoff, SubscriptionKind, SubscriptionRules};
 
 use crate::v1::subscription_backoff::Growth;
 use crate::v1::{self, Failure};
 
-const FIRST_MS: u64 = 1_000;
-const LONGEST_MS: u64 = 60_000;
+const BACKOFF_FIRST_MS: u64 = 1_000;
+const BACKOFF_MAX_MS: u64 = 60_000;
 
-/// The kind of a subscription.
+/// Converts a subscription kind. Fails with `INVALID_ARGUMENT` if it is unspecified or unknown.
 pub fn kind(kind: i32) -> Result<SubscriptionKind, Failure> {
     use v1::SubscriptionKind as Wire;
     match Wire::try_from(kind) {
@@ -17,12 +17,12 @@ pub fn kind(kind: i32) -> Result<SubscriptionKind, Failure> {
         Ok(Wire::Shared) => Ok(SubscriptionKind::Shared),
         Ok(Wire::KeyShared) => Ok(SubscriptionKind::KeyShared),
         Ok(Wire::Unspecified) | Err(_) => {
-            Err(Failure::invalid("kind", "say exclusive, failover, shared or key-shared"))
+            Err(Failure::invalid("kind", "must be exclusive, failover, shared or key-shared"))
         }
     }
 }
 
-/// The same on the wire.
+/// Converts a subscription kind to its protobuf form.
 pub fn kind_to_wire(kind: SubscriptionKind) -> v1::SubscriptionKind {
     match kind {
         SubscriptionKind::Exclusive => v1::SubscriptionKind::Exclusive,
@@ -32,12 +32,13 @@ pub fn kind_to_wire(kind: SubscriptionKind) -> v1::SubscriptionKind {
     }
 }
 
-/// What partitions know of a subscription; what is not said is as by default. Whether it makes sense the control group
-/// decides.
+/// Extracts the delivery rules from a subscription's settings, with defaults for absent fields. Only the kind is
+/// validated here; the control group validates the other values.
 pub fn rules(settings: &v1::SubscriptionSettings) -> Result<SubscriptionRules, Failure> {
     let defaults = SubscriptionRules::default();
     let backoff = settings.backoff.unwrap_or_default();
-    let (first_ms, max_ms) = (backoff.first_ms.unwrap_or(FIRST_MS), backoff.max_ms.unwrap_or(LONGEST_MS));
+    let (first_ms, max_ms) =
+        (backoff.first_ms.unwrap_or(BACKOFF_FIRST_MS), backoff.max_ms.unwrap_or(BACKOFF_MAX_MS));
     Ok(SubscriptionRules {
         kind: kind(settings.kind)?,
         lease_ms: settings.lease_ms.unwrap_or(defaults.lease_ms),
@@ -49,7 +50,7 @@ pub fn rules(settings: &v1::SubscriptionSettings) -> Result<SubscriptionRules, F
     })
 }
 
-/// The same on the wire, with nothing else of the settings.
+/// Converts delivery rules to protobuf settings, and leaves the other settings unset.
 pub fn rules_to_wire(rules: &SubscriptionRules) -> v1::SubscriptionSettings {
     let (growth, first_ms, max_ms) = match rules.backoff {
         Backoff::Linear { step_ms, max_ms } => (Growth::Linear(true), step_ms, max_ms),
@@ -71,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_come_back_from_the_wire_as_they_went() {
+    fn rules_round_trip_through_protobuf() {
         use SubscriptionKind::{Exclusive, Failover, KeyShared, Shared};
         let linear = Backoff::Linear { step_ms: 7, max_ms: 70 };
         let doubled = Backoff::Exponential { first_ms: 8, max_ms: 80 };
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_said_is_as_by_default_but_the_kind_must_be_said() {
+    fn settings_have_defaults_but_require_a_kind() {
         let shared =
             v1::SubscriptionSettings { kind: v1::SubscriptionKind::Shared as i32, ..Default::default() };
         assert_eq!(rules(&shared), Ok(SubscriptionRules::default()));

@@ -1,27 +1,27 @@
-//! How a measurement fails.
+//! Benchmark errors, with their hints and exit codes.
 
 use meridian_cli::{Failure, Output};
 use meridian_sdk::Error;
 use serde_json::json;
 
-/// Why there is no result, or none to be content with.
+/// Why a benchmark produced no result, or a result that failed verification.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// The cluster, or the way to it.
+    /// An error from the cluster or the connection to it.
     #[error(transparent)]
     Client(#[from] Error),
-    /// Something on this machine.
+    /// A local problem, such as an unreadable file.
     #[error("{0}")]
     Local(String),
-    /// An option makes no sense.
+    /// An invalid option or combination of options.
     #[error("{0}")]
     Usage(String),
-    /// Messages failed, or were read back otherwise than they were acknowledged. The report says which.
+    /// Messages failed, or the data read back differs from what was acknowledged. The report has the details.
     #[error("{0}")]
     Unsound(String),
 }
 
-/// Only for connecting, as the other commands do.
+/// Use only for errors from connecting, which is shared with the client commands.
 impl From<Failure> for BenchError {
     fn from(failure: Failure) -> Self {
         match failure {
@@ -35,7 +35,7 @@ impl From<Failure> for BenchError {
 }
 
 impl BenchError {
-    /// 1 failed, 2 wrong argument, 3 the cluster is unavailable.
+    /// The exit code: 1 failure, 2 invalid argument, 3 the cluster is unavailable.
     pub fn exit_code(&self) -> u8 {
         match self {
             BenchError::Client(error) if error.is_unavailable() => 3,
@@ -48,15 +48,15 @@ impl BenchError {
     fn hint(&self) -> String {
         match self {
             BenchError::Client(error) => error.hint(),
-            BenchError::Local(_) => "see that the folder exists, can be written, and has room".into(),
+            BenchError::Local(_) => "check that the directory exists, is writable and has free space".into(),
             BenchError::Usage(_) => "see --help".into(),
             BenchError::Unsound(_) => {
-                "the report above has the counts; --keep leaves the topic for a look".into()
+                "the report above has the counts; use --keep to inspect the topic afterwards".into()
             }
         }
     }
 
-    /// To the second stream, as the other commands do.
+    /// Prints the error to standard error, in the same form as the client commands.
     pub(crate) fn print(&self, output: Output) {
         let reason = match self {
             BenchError::Client(error) => error.reason(),
@@ -74,7 +74,7 @@ impl BenchError {
     }
 }
 
-/// Something on this machine that went wrong while doing `what`.
+/// Maps an I/O error to a local error that names the failed action, `what`.
 pub(crate) fn local(what: &str) -> impl Fn(std::io::Error) -> BenchError {
     let what = what.to_string();
     move |error| BenchError::Local(format!("cannot {what}: {error}"))

@@ -1,17 +1,17 @@
-//! Durations, counted in a histogram with three significant digits.
+//! A latency histogram with three significant digits.
 
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// The longest duration told apart from longer ones.
+/// The upper bound of the histogram. Longer durations are recorded as this value.
 const LONGEST_NS: u64 = 3_600_000_000_000;
 
 /// A histogram of nanoseconds.
 pub(crate) struct Latency(Histogram<u64>);
 
-/// What a histogram comes to, in microseconds.
+/// The summary of a histogram, in microseconds.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Percentiles {
     pub(crate) count: u64,
@@ -31,7 +31,7 @@ impl Default for Latency {
 
 impl Latency {
     pub(crate) fn new() -> Self {
-        #[expect(clippy::expect_used, reason = "constant bounds, which a test makes")]
+        #[expect(clippy::expect_used, reason = "the bounds are constant and covered by a test")]
         Self(Histogram::new_with_bounds(1, LONGEST_NS, 3).expect("sound bounds"))
     }
 
@@ -40,7 +40,7 @@ impl Latency {
     }
 
     pub(crate) fn merge(&mut self, other: &Self) {
-        // All have the same bounds.
+        // Cannot fail: all histograms have the same bounds.
         let _ = self.0.add(&other.0);
     }
 
@@ -60,8 +60,8 @@ impl Latency {
 }
 
 impl Percentiles {
-    /// All of them in one cell, in milliseconds.
-    pub(crate) fn in_words(&self) -> String {
+    /// Formats the percentiles on one line, in milliseconds.
+    pub(crate) fn summary(&self) -> String {
         let ms = |us: f64| format!("{:.3}", us / 1e3);
         format!(
             "p50 {}  p90 {}  p99 {}  p99.9 {}  max {} ms",
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_those_of_what_was_recorded() {
+    fn percentiles_match_the_recorded_values() {
         let mut latency = Latency::new();
         (1..=1000).for_each(|ms| latency.record(Duration::from_millis(ms)));
         latency.record(Duration::from_secs(1_000_000));
@@ -87,6 +87,6 @@ mod tests {
         assert_eq!(found.count, 1001);
         assert!((found.p50_us / 501_000.0 - 1.0).abs() < 0.002, "{found:?}");
         assert!((found.p99_us / 991_000.0 - 1.0).abs() < 0.002, "{found:?}");
-        assert!(found.max_us >= 3.59e9, "beyond the longest counts as the longest: {found:?}");
+        assert!(found.max_us >= 3.59e9, "large values are clamped to the upper bound: {found:?}");
     }
 }

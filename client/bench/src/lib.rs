@@ -1,10 +1,10 @@
-//! Measuring: how fast a cluster takes messages in and gives them out, and what its machine could do at most.
+//! `meridian bench`: measures a cluster's throughput and latency, and the limits of its hardware.
 //!
-//! `publish` loads a cluster and, if asked, checks every message afterwards. `consume` publishes and consumes at the
-//! same time, and checks that everything came and is settled. `floor` measures the parts that an
-//! ack is made of (disk, loopback, storage engine) without a cluster, on the same disk and in the same minute.
+//! `publish` loads a cluster and optionally verifies every message afterwards. `consume` publishes and consumes at the
+//! same time, and verifies that every message was received and settled. `floor` measures the components of a publish
+//! ack (disk, loopback, storage engine) without a cluster, as a baseline on the same disk at the same time.
 //!
-//! Exit codes: 0 done, 1 failed or a message is missing or wrong, 2 wrong usage, 3 the cluster is unavailable.
+//! Exit codes: 0 success, 1 failure or a missing or wrong message, 2 invalid usage, 3 the cluster is unavailable.
 #![forbid(unsafe_code)]
 
 mod consume;
@@ -25,16 +25,16 @@ use meridian_cli::GlobalArgs;
 pub use failure::BenchError;
 pub use floor::store::{OpenStore, Store};
 
-/// The commands below `meridian bench`.
+/// The subcommands of `meridian bench`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum BenchCommand {
-    /// Publish at a fixed or the highest rate, and report throughput and latency
+    /// Publish at a fixed or the maximum rate, and report throughput and latency
     #[command(after_help = publish::EXAMPLES)]
     Publish(publish::PublishArgs),
-    /// Publish and consume, and report throughput and the time from publishing to receiving
+    /// Publish and consume, and report throughput and end-to-end latency
     #[command(after_help = consume::EXAMPLES)]
     Consume(consume::ConsumeArgs),
-    /// Measure what this machine can do: disk syncs, loopback gRPC, synced writes of the storage engine
+    /// Measure this machine's baseline: disk syncs, loopback gRPC and synced writes of the storage engine
     #[command(after_help = floor::EXAMPLES)]
     Floor(floor::FloorArgs),
 }

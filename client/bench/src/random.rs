@@ -1,13 +1,14 @@
-//! Random words that can be made again: SplitMix64 (Steele, Lea, Flood: "Fast Splittable Pseudorandom Number
-//! Generators").
+//! Reproducible pseudorandom numbers.
+//!
+//! The generator is SplitMix64 (Steele, Lea, Flood: "Fast Splittable Pseudorandom Number Generators").
 
-/// Steps between the words.
+/// The increment of the generator's state.
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The words that follow from a seed.
-pub(crate) struct Words(u64);
+/// A seeded sequence of 64-bit words.
+pub(crate) struct SplitMix64(u64);
 
-impl Words {
+impl SplitMix64 {
     pub(crate) fn of(seed: u64) -> Self {
         Self(mix(seed))
     }

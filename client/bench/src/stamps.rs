@@ -1,25 +1,27 @@
-//! Bodies that say who sent them, as which message, and when. The rest is random and follows from that, so whoever
-//! gets one can tell that every byte is right.
+//! Self-describing message bodies for `bench consume`.
+//!
+//! A body starts with its producer, counter and send time. The rest is pseudorandom and derived from the producer and
+//! counter, so a consumer can verify every byte of it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::random::{Words, mix};
+use crate::random::{SplitMix64, mix};
 
-/// Producer, counter and time, in front of the rest.
+/// Size of the header: producer, counter and time.
 pub(crate) const STAMP_BYTES: usize = 20;
-/// Random bytes that all bodies are cut from, at least.
+/// Minimum size of the random pool that bodies are sliced from.
 const POOL_BYTES_MIN: usize = 1 << 20;
 
-/// What a body says.
+/// The header of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) producer: u32,
     pub(crate) counter: u64,
-    /// Nanoseconds after the beginning at which it was sent, or due.
+    /// When the message was sent or scheduled, in nanoseconds since the start of the run.
     pub(crate) at_ns: u64,
 }
 
-/// Makes such bodies and knows them again. Cheap to clone.
+/// Generates and verifies stamped bodies. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Stamps {
     pool: Bytes,
@@ -27,9 +29,9 @@ pub(crate) struct Stamps {
 }
 
 impl Stamps {
-    /// Bodies of so many bytes, [`STAMP_BYTES`] at least.
+    /// Creates a generator for bodies of `size` bytes, but at least [`STAMP_BYTES`].
     pub(crate) fn new(seed: u64, size: usize) -> Self {
-        let mut words = Words::of(seed);
+        let mut words = SplitMix64::of(seed);
         let pool = (0..POOL_BYTES_MIN.max(2 * size) / 8).flat_map(|_| words.next_word().to_le_bytes());
         Self { pool: pool.collect(), size: size.max(STAMP_BYTES) }
     }
@@ -45,7 +47,7 @@ impl Stamps {
         body.extend_from_slice(self.rest(producer, counter));
     }
 
-    /// What a body says. `None`: it was not made here, or has changed.
+    /// Parses a body's header. Returns `None` if the body was not generated with this seed and size, or was altered.
     pub(crate) fn read(&self, body: &[u8]) -> Option<Stamp> {
         let (producer, after) = body.split_first_chunk()?;
         let (counter, after) = after.split_first_chunk()?;
@@ -68,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_says_what_was_written_and_a_changed_one_nothing() {
+    fn stamp_round_trips_and_altered_body_is_rejected() {
         for size in [STAMP_BYTES, 100, 1024, 1 << 20] {
             let stamps = Stamps::new(7, size);
             let mut body = BytesMut::new();

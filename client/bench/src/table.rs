@@ -1,11 +1,12 @@
-//! Results for people: names to the left, values to the right.
+//! Prints a benchmark report as a two-column table or as JSON.
 
+use comfy_table::presets;
 use meridian_cli::Output;
 use serde::Serialize;
 
 use crate::BenchError;
 
-/// Rows in the order in which they are read.
+/// Name and value rows, in print order.
 #[derive(Debug, Default)]
 pub(crate) struct Table(Vec<(String, String)>);
 
@@ -15,13 +16,16 @@ impl Table {
     }
 
     fn render(&self) -> String {
-        let width = self.0.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
-        let line = |(name, value): &(String, String)| format!("{name:<width$}  {value}\n");
-        self.0.iter().map(line).collect()
+        let mut table = comfy_table::Table::new();
+        table.load_style(presets::NOTHING).add_rows(self.0.iter().map(|(name, value)| [name, value]));
+        for column in table.column_iter_mut() {
+            column.set_padding((0, 2));
+        }
+        table.trim_fmt() + "\n"
     }
 }
 
-/// Prints a result: the table for people, one line of JSON for programs.
+/// Prints the table, or the report as one line of JSON.
 pub(crate) fn print(output: Output, table: &Table, report: &impl Serialize) -> Result<(), BenchError> {
     match output {
         Output::Human => print!("{}", table.render()),

@@ -1,4 +1,4 @@
-//! How a command fails: in words that say what to do next, or as JSON, with an exit code.
+//! Command failures, with their hints and exit codes.
 
 use std::io;
 
@@ -10,23 +10,23 @@ use crate::{Console, Output};
 /// Why a command did not succeed.
 #[derive(Debug)]
 pub enum Failure {
-    /// The cluster, or the way to it.
+    /// An error from the cluster or the connection to it.
     Client(Error),
-    /// Something on this machine: a file, a line of input.
+    /// A local problem, such as an unreadable file or an invalid input line.
     Local {
-        /// What.
+        /// What went wrong.
         message: String,
         /// What to do next.
         hint: String,
     },
-    /// It goes on, and was not done in the time given.
+    /// The operation did not finish within the timeout and continues on the cluster.
     TooSlow {
-        /// What is left.
+        /// What remains to be done.
         message: String,
         /// What to do next.
         hint: String,
     },
-    /// Whoever read the output has gone; nothing is wrong.
+    /// The output pipe was closed. This is not reported as an error.
     OutputClosed,
 }
 
@@ -35,7 +35,7 @@ impl Failure {
         Failure::Local { message: message.into(), hint: hint.into() }
     }
 
-    /// 1 failed, 2 wrong argument, 3 unavailable or too slow; 0 where the reader of the output has gone.
+    /// The exit code: 1 failure, 2 invalid argument, 3 unavailable or timed out, 0 if the output pipe was closed.
     pub fn exit_code(&self) -> u8 {
         match self {
             Failure::OutputClosed => 0,
@@ -47,7 +47,7 @@ impl Failure {
         }
     }
 
-    /// Prints it to the second stream.
+    /// Prints the failure to the error stream.
     pub(crate) fn print(&self, output: Output, console: &mut Console) {
         let (reason, message, retryable, hint) = match self {
             Failure::OutputClosed => return,
@@ -75,12 +75,12 @@ impl From<Error> for Failure {
     }
 }
 
-/// Only for writing output.
+/// Use only for errors from writing the output.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Failure::OutputClosed,
-            _ => Failure::local(format!("cannot write the output: {error}"), "check where the output goes"),
+            _ => Failure::local(format!("cannot write the output: {error}"), "check the output file or pipe"),
         }
     }
 }

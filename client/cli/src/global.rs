@@ -1,4 +1,4 @@
-//! What every client command takes.
+//! Options shared by all client commands.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::{Failure, units};
 /// Options of all client commands.
 #[derive(Clone, Debug, Args)]
 pub struct GlobalArgs {
-    /// Nodes to begin with, repeatable or separated by commas; any one that answers is enough
+    /// Bootstrap nodes, repeated or comma-separated; one reachable node is enough
     #[arg(
         long,
         global = true,
@@ -21,38 +21,38 @@ pub struct GlobalArgs {
         default_value = "127.0.0.1:7171"
     )]
     pub server: Vec<String>,
-    /// Speak TLS with nodes whose certificates come from these authorities (PEM)
+    /// Use TLS and trust the CA certificates in this file (PEM)
     #[arg(long, global = true, env = "MERIDIAN_TLS_CA", value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
-    /// The certificate to show to nodes that ask for one (PEM)
+    /// Client certificate, for nodes that require one (PEM)
     #[arg(long, global = true, env = "MERIDIAN_TLS_CERTIFICATE", value_name = "FILE")]
     pub tls_certificate: Option<PathBuf>,
-    /// Its private key (PEM)
+    /// Private key of the client certificate (PEM)
     #[arg(long, global = true, env = "MERIDIAN_TLS_KEY", value_name = "FILE")]
     pub tls_key: Option<PathBuf>,
-    /// How results and errors are printed
+    /// Output format for results and errors
     #[arg(long, global = true, value_enum, default_value_t = Output::Human)]
     pub output: Output,
-    /// How long to try, such as 10s or 2m [default: 30s; for each message of a publish 1m]
+    /// How long to retry an operation, such as 10s or 2m [default: 30s; 1m per message when publishing]
     #[arg(long, global = true, value_name = "DURATION", value_parser = units::duration)]
     pub timeout: Option<Duration>,
 }
 
-/// For whom output is meant.
+/// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Human,
-    /// For programs: JSON, one document for each result.
+    /// JSON, one document per result.
     Json,
 }
 
 impl GlobalArgs {
-    /// A client that has reached a node.
+    /// Connects to the cluster.
     ///
     /// # Errors
-    /// Where the options do not fit together, and where no node can be reached.
+    /// Fails if the TLS options are incomplete or invalid, or if no node is reachable.
     pub async fn connect(&self) -> Result<Client, Failure> {
         let mut config = ClientConfig::new(self.server.clone());
         if let Some(timeout) = self.timeout {
@@ -65,20 +65,20 @@ impl GlobalArgs {
         Ok(Client::connect(config).await?)
     }
 
-    /// TLS as the options say, if they say anything of it.
+    /// The TLS settings from the options, or `None` for plaintext.
     pub fn tls(&self) -> Result<Option<ClientTls>, Failure> {
         let with = |what: &str| {
-            let hint = "give --tls-ca, and --tls-certificate together with --tls-key";
+            let hint = "a client certificate needs all of --tls-ca, --tls-certificate and --tls-key";
             Failure::local(format!("{what} is missing"), hint)
         };
-        let shown = match (&self.tls_certificate, &self.tls_key) {
+        let identity = match (&self.tls_certificate, &self.tls_key) {
             (Some(certificate), Some(key)) => Some((certificate.as_path(), key.as_path())),
             (None, None) => None,
             (Some(_), None) => return Err(with("--tls-key")),
             (None, Some(_)) => return Err(with("--tls-certificate")),
         };
-        match (&self.tls_ca, shown) {
-            (Some(ca), shown) => Ok(Some(ClientTls::from_files(ca, shown)?)),
+        match (&self.tls_ca, identity) {
+            (Some(ca), identity) => Ok(Some(ClientTls::from_files(ca, identity)?)),
             (None, Some(_)) => Err(with("--tls-ca")),
             (None, None) => Ok(None),
         }

@@ -1,6 +1,6 @@
-//! The commands of the `meridian` binary that talk to a cluster.
+//! The client commands of the `meridian` binary.
 //!
-//! Exit codes: 0 done, 1 failed, 2 wrong usage or argument, 3 the cluster is unavailable or too slow.
+//! Exit codes: 0 success, 1 failure, 2 invalid usage or argument, 3 the cluster is unavailable or timed out.
 #![forbid(unsafe_code)]
 
 mod console;
@@ -31,38 +31,38 @@ pub use global::{GlobalArgs, Output};
 /// The client commands, to be flattened into a larger command line.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ClientCommand {
-    /// Create, list, describe, change and delete topics
+    /// Create, list, describe, update and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// Create, list, describe, change, move and delete subscriptions of topics
+    /// Create, list, describe, update, seek and delete subscriptions
     #[command(subcommand)]
     Subscription(subscription::SubscriptionCommand),
     /// Create, list and delete tenants
     #[command(subcommand)]
     Tenant(tenant::TenantCommand),
-    /// Create, list and delete namespaces of a tenant, and say where their messages go
+    /// Create, list and delete namespaces, and set their regions and policies
     #[command(subcommand)]
     Namespace(namespace::NamespaceCommand),
-    /// Link this region to others, and say by which regions messages go
+    /// Manage geo-replication: links, routes, home regions and failover
     #[command(subcommand)]
     Geo(geo::GeoCommand),
-    /// Publish messages, one for each line
+    /// Publish messages, one per input line
     Publish(publish::PublishArgs),
-    /// Read messages
+    /// Read messages from a topic without a subscription
     Read(read::ReadArgs),
     /// Consume a subscription and print its messages
     Subscribe(subscribe::SubscribeArgs),
-    /// Take some messages of a subscription, to be acked by their ids
+    /// Pull messages from a subscription and print them with their ack ids
     Pull(subscribe::pull::PullArgs),
-    /// Ack messages that were pulled
+    /// Ack pulled messages
     Ack(subscribe::pull::SettleArgs),
-    /// Give messages that were pulled back: they are delivered again
+    /// Nack pulled messages so that they are redelivered
     Nack(subscribe::pull::SettleArgs),
-    /// Let a subscription go on elsewhere, as `subscription seek` does: everything from there on is delivered again
+    /// Move a subscription to another position (same as `subscription seek`)
     Seek(subscription::SeekArgs),
-    /// Let a node lead nothing, so that it can be restarted without a failed publish
+    /// Move all leaderships off a node, so that it can restart without failing a publish
     Drain(node::NodeArgs),
-    /// Move every copy off a node and forget it
+    /// Move all replicas off a node and remove it from the cluster
     Decommission(node::NodeArgs),
     /// Show the cluster, its nodes and its topics
     Status(status::StatusArgs),
@@ -71,7 +71,7 @@ pub enum ClientCommand {
     Upgrade(upgrade::UpgradeCommand),
 }
 
-/// Runs a command on the standard streams. Errors are printed, in words or as JSON, and become the exit code.
+/// Runs a command on the standard streams. An error is printed, as text or JSON, and determines the exit code.
 pub async fn run(command: ClientCommand, global: GlobalArgs) -> ExitCode {
     let mut console = Console::standard();
     ExitCode::from(run_on(command, global, &mut console).await)

@@ -10,68 +10,68 @@ use crate::geo::region;
 use crate::topic::DeliveryArgs;
 use crate::{Console, Failure, GlobalArgs, units};
 
-/// What can be done with namespaces.
+/// The subcommands of `namespace`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum NamespaceCommand {
     /// Create a namespace
     Create {
-        /// Its name: NAMESPACE, or TENANT/NAMESPACE
+        /// NAMESPACE or TENANT/NAMESPACE
         name: String,
     },
     /// List the namespaces of a tenant
     List {
-        /// The tenant
+        /// Tenant name
         #[arg(long, default_value = DEFAULT)]
         tenant: String,
     },
-    /// Show or say to which regions a namespace replicates, and where its messages may be
+    /// Show or set the regions that a namespace replicates to and is allowed in
     Regions {
-        /// Its name: NAMESPACE, or TENANT/NAMESPACE
+        /// NAMESPACE or TENANT/NAMESPACE
         name: String,
-        /// The regions that get its messages, this one included; this one alone: they stay here
+        /// Regions to replicate to, including this one; name only this region to keep messages local
         #[arg(long, value_name = "R,R", value_delimiter = ',', value_parser = region)]
         regions: Vec<Region>,
-        /// The regions where its messages may be at all [default: as it was, anywhere at first]
+        /// Regions that may store its messages (data residency) [default: unchanged; initially any region]
         #[arg(long, value_name = "R,R", value_delimiter = ',', value_parser = region, requires = "regions")]
         allowed: Vec<Region>,
-        /// Let its messages be anywhere again
+        /// Allow its messages in any region again
         #[arg(long, requires = "regions", conflicts_with = "allowed")]
         allowed_anywhere: bool,
     },
-    /// Show or say what holds for the messages of its topics; a topic's own word wins
+    /// Show or set the defaults for a namespace's topics; a topic's own settings take precedence
     Policy {
-        /// Its name: NAMESPACE, or TENANT/NAMESPACE
+        /// NAMESPACE or TENANT/NAMESPACE
         name: String,
         #[command(flatten)]
         policy: PolicyArgs,
     },
     /// Delete an empty namespace
     Delete {
-        /// Its name: NAMESPACE, or TENANT/NAMESPACE
+        /// NAMESPACE or TENANT/NAMESPACE
         name: String,
     },
 }
 
-/// What holds in a namespace; what is not said stays as it is.
+/// Policy options. Omitted options keep their current value.
 #[derive(Clone, Debug, Args)]
 pub struct PolicyArgs {
     #[command(flatten)]
     delivery: DeliveryArgs,
-    /// What becomes of messages that a durable subscription waits for, once retention is to remove them
+    /// What retention does with messages that a durable subscription has not settled
     #[arg(long, value_enum)]
     backlog: Option<Backlog>,
-    /// Delete subscriptions after so long without a consumer, such as 30d, which say nothing themselves; none: never. Said
-    /// of this region alone
+    /// Delete subscriptions that have had no consumer for this long, such as 30d, or none for never. Applies in this
+    /// region only, to subscriptions without their own --idle
     #[arg(long, value_name = "DURATION", value_parser = units::age)]
     subscription_idle: Option<units::Bound>,
 }
 
-/// What becomes of a backlog.
+/// The backlog policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Backlog {
-    /// Keep it until it is settled
+    /// Keep the messages until they are settled
     Hold,
-    /// Remove it, and record what went
+    /// Remove the messages and record the loss
     Drop,
 }
 
@@ -105,7 +105,7 @@ pub(crate) async fn run(
                 true => Some(RegionSet::Everywhere),
                 false => Some(RegionSet::only(&allowed)).filter(|_| !allowed.is_empty()),
             };
-            let (said, pending) = match regions.is_empty() {
+            let (info, pending) = match regions.is_empty() {
                 true => (admin.get_namespace_regions(tenant, namespace).await?, 0),
                 false => {
                     let set =
@@ -115,13 +115,14 @@ pub(crate) async fn run(
             };
             if pending > 0 {
                 let text = format!(
-                    "{pending} partitions do not follow yet; what they store till then goes by what was"
+                    "{pending} partitions of namespace {tenant}/{namespace} have not applied the change yet; \
+                     the previous regions apply to messages that they store until then"
                 );
                 console.warn(global.output, &text);
             }
-            let mut json = regions_json(&said);
+            let mut json = regions_json(&info);
             json["pending_partitions"] = pending.into();
-            (describe(&said), json)
+            (describe(&info), json)
         }
         NamespaceCommand::Policy { name, policy } => {
             let PolicyArgs { delivery, backlog, subscription_idle } = policy;
@@ -131,61 +132,61 @@ pub(crate) async fn run(
                 Backlog::Drop => BacklogPolicy::Drop,
             });
             let before = admin.get_namespace_policy(tenant, namespace).await?;
-            let said = match backlog.is_none() && delivery.says_nothing() {
+            let info = match backlog.is_none() && delivery.is_empty() {
                 true => before,
                 false => {
                     let (delivery, etag) = (delivery.apply(before.delivery), Some(before.etag.as_str()));
                     admin.set_namespace_policy(tenant, namespace, Some(delivery), backlog, etag).await?
                 }
             };
-            let said = match subscription_idle {
+            let info = match subscription_idle {
                 Some(idle) => admin.set_subscription_idle(tenant, namespace, idle.0).await?,
-                None => said,
+                None => info,
             };
-            (describe_policy(&said), policy_json(&said))
+            (describe_policy(&info), policy_json(&info))
         }
     };
     Ok(console.result(global.output, &human, &json)?)
 }
 
-fn describe_policy(said: &NamespacePolicyInfo) -> String {
-    let delay = said.delivery.delay_ms_max.map_or("seven days".into(), units::human_age);
-    let lives = said.delivery.ttl_ms.map_or("for ever".into(), units::human_age);
-    let backlog = match said.backlog {
-        BacklogPolicy::Hold => "stays until it is settled",
-        BacklogPolicy::Drop => "goes when retention is due",
+fn describe_policy(info: &NamespacePolicyInfo) -> String {
+    let delay = info.delivery.delay_ms_max.map_or("7days".into(), units::human_age);
+    let ttl = info.delivery.ttl_ms.map_or("none".into(), units::human_age);
+    let backlog = match info.backlog {
+        BacklogPolicy::Hold => "kept until settled",
+        BacklogPolicy::Drop => "dropped by retention",
     };
-    let name = format!("{}/{}", said.tenant, said.namespace);
-    let idle = said.subscription_idle_ms_max.map(units::human_age);
-    let idle = idle.map(|idle| format!("; subscriptions end after {idle} without a consumer"));
+    let name = format!("{}/{}", info.tenant, info.namespace);
+    let idle = info.subscription_idle_ms_max.map(units::human_age);
+    let idle = idle.map(|idle| format!(", subscriptions deleted after {idle} without a consumer"));
     let idle = idle.unwrap_or_default();
-    format!("messages of {name} are delayed at most {delay} and live {lives}; a backlog {backlog}{idle}")
+    format!("namespace {name}: maximum delay {delay}, TTL {ttl}, backlog {backlog}{idle}")
 }
 
-fn policy_json(said: &NamespacePolicyInfo) -> Value {
-    let backlog = match said.backlog {
+fn policy_json(info: &NamespacePolicyInfo) -> Value {
+    let backlog = match info.backlog {
         BacklogPolicy::Hold => "hold",
         BacklogPolicy::Drop => "drop",
     };
     json!({
-        "tenant": said.tenant,
-        "namespace": said.namespace,
-        "delivery": { "delay_ms_max": said.delivery.delay_ms_max, "ttl_ms": said.delivery.ttl_ms },
+        "tenant": info.tenant,
+        "namespace": info.namespace,
+        "delivery": { "delay_ms_max": info.delivery.delay_ms_max, "ttl_ms": info.delivery.ttl_ms },
         "backlog": backlog,
-        "subscription_idle_ms_max": said.subscription_idle_ms_max,
-        "etag": said.etag,
+        "subscription_idle_ms_max": info.subscription_idle_ms_max,
+        "etag": info.etag,
     })
 }
 
-fn describe(said: &NamespaceRegionsInfo) -> String {
-    let name = format!("{}/{}", said.tenant, said.namespace);
-    let allowed = match &said.allowed {
-        RegionSet::Everywhere => "anywhere".into(),
-        RegionSet::Only(only) => format!("in {}", join(only)),
+fn describe(info: &NamespaceRegionsInfo) -> String {
+    let name = format!("{}/{}", info.tenant, info.namespace);
+    let allowed = match &info.allowed {
+        RegionSet::Everywhere => "any region".into(),
+        RegionSet::Only(only) => join(only),
     };
-    match said.regions.is_empty() {
-        true => format!("messages of {name} stay in this region"),
-        false => format!("messages of {name} go to {}, and may be {allowed}", join(&said.regions)),
+    match info.regions.is_empty() {
+        true => format!("namespace {name} is not replicated to other regions"),
+        false => format!("namespace {name} replicates to {}; allowed in {allowed}", join(&info.regions)),
     }
 }
 
@@ -193,17 +194,17 @@ fn join<'a>(regions: impl IntoIterator<Item = &'a Region>) -> String {
     regions.into_iter().map(Region::name).collect::<Vec<_>>().join(",")
 }
 
-fn regions_json(said: &NamespaceRegionsInfo) -> Value {
-    let allowed = match &said.allowed {
+fn regions_json(info: &NamespaceRegionsInfo) -> Value {
+    let allowed = match &info.allowed {
         RegionSet::Everywhere => None,
         RegionSet::Only(only) => Some(only.iter().map(Region::name).collect::<Vec<_>>()),
     };
     json!({
-        "tenant": said.tenant,
-        "namespace": said.namespace,
-        "regions": said.regions.iter().map(Region::name).collect::<Vec<_>>(),
+        "tenant": info.tenant,
+        "namespace": info.namespace,
+        "regions": info.regions.iter().map(Region::name).collect::<Vec<_>>(),
         "allowed": allowed,
-        "etag": said.etag,
+        "etag": info.etag,
     })
 }
 

@@ -1,4 +1,4 @@
-//! `meridian drain` and `meridian decommission`: taking a node out, for a while or for good.
+//! `meridian drain` and `meridian decommission`: take a node out of service, temporarily or permanently.
 
 use std::time::Duration;
 
@@ -12,45 +12,50 @@ use tokio::time::Instant;
 
 use crate::{Console, Failure, GlobalArgs};
 
-/// How long draining may take where no `--timeout` is given.
-const DRAIN_MAX: Duration = Duration::from_secs(60);
-/// How long moving every copy may take where no `--timeout` is given.
-const MOVE_OUT_MAX: Duration = Duration::from_secs(3_600);
-/// How often progress is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// Default timeout of `drain`.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Default timeout of `decommission`.
+const DECOMMISSION_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// Interval between progress checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Options of `drain` and `decommission`.
 #[derive(Clone, Debug, Args)]
 pub struct NodeArgs {
-    /// The number of the node
+    /// Node id
     node: u64,
-    /// Take it back: the node serves again
+    /// Cancel the operation and return the node to service
     #[arg(long)]
     undo: bool,
 }
 
 enum Goal {
-    LeadsNothing,
-    IsGone,
+    Drained,
+    Removed,
 }
 
-/// What there is to tell of a node: how it ended, in words and as its duty.
-struct Told {
+/// The result of a command: a description and the node's resulting state.
+struct NodeOutcome {
     human: String,
-    duty: &'static str,
+    state: &'static str,
     control_index: Option<u64>,
     took: Option<Duration>,
 }
 
-fn tell(node: NodeId, told: Told, global: &GlobalArgs, console: &mut Console) -> Result<(), Failure> {
-    let mut json = json!({ "node": node.0, "duty": told.duty });
-    if let Some(index) = told.control_index {
+fn report(
+    node: NodeId,
+    outcome: NodeOutcome,
+    global: &GlobalArgs,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let mut json = json!({ "node": node.0, "duty": outcome.state });
+    if let Some(index) = outcome.control_index {
         json["control_index"] = index.into();
     }
-    if let Some(took) = told.took {
+    if let Some(took) = outcome.took {
         json["took_ms"] = (took.as_millis() as u64).into();
     }
-    Ok(console.result(global.output, &format!("node {} {}", node.0, told.human), &json)?)
+    Ok(console.result(global.output, &format!("node {} {}", node.0, outcome.human), &json)?)
 }
 
 pub(crate) async fn drain(
@@ -62,17 +67,18 @@ pub(crate) async fn drain(
     let node = NodeId(args.node);
     let control_index = Some(client.admin().drain_node(node, args.undo).await?.control_index);
     if args.undo {
-        let told = Told { human: "serves again".into(), duty: "serving", control_index, took: None };
-        return tell(node, told, global, console);
+        let outcome =
+            NodeOutcome { human: "is back in service".into(), state: "serving", control_index, took: None };
+        return report(node, outcome, global, console);
     }
-    let within = global.timeout.unwrap_or(DRAIN_MAX);
-    let took = wait(node, Goal::LeadsNothing, within, client, console).await?;
+    let within = global.timeout.unwrap_or(DRAIN_TIMEOUT);
+    let took = wait(node, Goal::Drained, within, client, console).await?;
     let human = format!(
-        "leads nothing after {:.1} s; stop it now, and let it serve again with `meridian drain {} --undo`",
+        "drained in {:.1} s and can be stopped; return it to service with `meridian drain {} --undo`",
         took.as_secs_f64(),
         node.0
     );
-    tell(node, Told { human, duty: "draining", control_index, took: Some(took) }, global, console)
+    report(node, NodeOutcome { human, state: "draining", control_index, took: Some(took) }, global, console)
 }
 
 pub(crate) async fn decommission(
@@ -84,17 +90,23 @@ pub(crate) async fn decommission(
     let node = NodeId(args.node);
     if !args.undo && listed(client, node).await?.is_none() {
         let human = "is not in the cluster".into();
-        return tell(node, Told { human, duty: "gone", control_index: None, took: None }, global, console);
+        return report(
+            node,
+            NodeOutcome { human, state: "gone", control_index: None, took: None },
+            global,
+            console,
+        );
     }
     let control_index = Some(client.admin().decommission_node(node, args.undo).await?);
     if args.undo {
-        let told = Told { human: "stays".into(), duty: "serving", control_index, took: None };
-        return tell(node, told, global, console);
+        let outcome =
+            NodeOutcome { human: "stays in the cluster".into(), state: "serving", control_index, took: None };
+        return report(node, outcome, global, console);
     }
-    let within = global.timeout.unwrap_or(MOVE_OUT_MAX);
-    let took = wait(node, Goal::IsGone, within, client, console).await?;
-    let human = format!("has left after {:.1} s; stop it now", took.as_secs_f64());
-    tell(node, Told { human, duty: "gone", control_index, took: Some(took) }, global, console)
+    let within = global.timeout.unwrap_or(DECOMMISSION_TIMEOUT);
+    let took = wait(node, Goal::Removed, within, client, console).await?;
+    let human = format!("left the cluster after {:.1} s and can be stopped", took.as_secs_f64());
+    report(node, NodeOutcome { human, state: "gone", control_index, took: Some(took) }, global, console)
 }
 
 async fn listed(client: &Client, node: NodeId) -> Result<Option<NodeInfo>, Failure> {
@@ -102,11 +114,11 @@ async fn listed(client: &Client, node: NodeId) -> Result<Option<NodeInfo>, Failu
     Ok(cluster.nodes.into_iter().find(|info| info.node == node))
 }
 
-/// What is left to do.
+/// The number of leaderships or replicas that remain to be moved.
 async fn left(client: &Client, node: NodeId, goal: &Goal) -> Result<u64, Failure> {
     match goal {
-        Goal::IsGone => Ok(listed(client, node).await?.map_or(0, |info| info.copies.max(1))),
-        Goal::LeadsNothing => Ok(client.admin().drain_node(node, false).await?.leads),
+        Goal::Removed => Ok(listed(client, node).await?.map_or(0, |info| info.copies.max(1))),
+        Goal::Drained => Ok(client.admin().drain_node(node, false).await?.leads),
     }
 }
 
@@ -127,7 +139,7 @@ async fn wait(
             return Ok(begun.elapsed());
         }
         most = most.max(left);
-        if console.watched {
+        if console.is_terminal {
             let bar = bar.get_or_insert_with(|| new_bar(&goal));
             bar.set_length(most);
             bar.set_position(most - left);
@@ -135,24 +147,24 @@ async fn wait(
         if begun.elapsed() > within {
             bar.inspect(ProgressBar::finish_and_clear);
             let what = match goal {
-                Goal::LeadsNothing => format!("leads {left} groups still"),
-                Goal::IsGone => format!("carries {left} copies still"),
+                Goal::Drained => format!("still leads {left} groups"),
+                Goal::Removed => format!("still has {left} replicas"),
             };
             let message = format!("node {} {what} after {:.0} s", node.0, within.as_secs_f64());
-            let hint = "it goes on: repeat the command to wait longer, with --undo to take it back".into();
-            return Err(Failure::TooSlow { message, hint });
+            let hint = "the operation continues: repeat the command to keep waiting, or add --undo to cancel";
+            return Err(Failure::TooSlow { message, hint: hint.into() });
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 fn new_bar(goal: &Goal) -> ProgressBar {
     let what = match goal {
-        Goal::LeadsNothing => "leaders handed over",
-        Goal::IsGone => "copies moved",
+        Goal::Drained => "leaderships moved",
+        Goal::Removed => "replicas moved",
     };
     let template = format!("{{bar:40}} {{pos}} of {{len}} {what}, {{elapsed}}");
     let style = ProgressStyle::with_template(&template);
-    // The template is fixed; were it wrong, the plain bar would do.
+    // The template is constant; fall back to the default style if it is invalid.
     ProgressBar::new(0).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }

@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 use crate::table::{list, optional, render};
 use crate::{Console, Failure, GlobalArgs, topic, units, upgrade};
 
-/// How long the topics may take before the rest is shown without them.
-const TOPICS_PATIENCE: Duration = Duration::from_secs(5);
+/// How long to wait for the topics and feature levels before printing the status without them.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Options of `status`.
 #[derive(Clone, Debug, Args)]
 pub struct StatusArgs {
-    /// Also show every group on the answering node
+    /// Also show every Raft group on the node that answers
     #[arg(long)]
     groups: bool,
 }
@@ -31,19 +31,19 @@ pub(crate) async fn run(
     // Without a quorum the nodes are still worth showing.
     let admin = client.admin();
     let (topics, levels) = tokio::join!(
-        tokio::time::timeout(TOPICS_PATIENCE, topics(client)),
-        tokio::time::timeout(TOPICS_PATIENCE, admin.upgrade_status()),
+        tokio::time::timeout(METADATA_TIMEOUT, topics(client)),
+        tokio::time::timeout(METADATA_TIMEOUT, admin.upgrade_status()),
     );
-    // A node that predates feature levels refuses the question, and the rest of its status still holds.
+    // A node that predates feature levels rejects this call; the rest of its status is still valid.
     let levels = levels.ok().and_then(Result::ok);
     let topics = match topics {
         Ok(Ok(topics)) => Some(topics),
         Ok(Err(error)) => {
-            console.warn(global.output, &format!("the topics are not known: {error}"));
+            console.warn(global.output, &format!("cannot list the topics: {error}"));
             None
         }
         Err(_) => {
-            console.warn(global.output, "the topics are not known: the control group does not answer");
+            console.warn(global.output, "cannot list the topics: the control group did not respond");
             None
         }
     };
@@ -92,23 +92,23 @@ fn describe(cluster: &ClusterInfo, topics: Option<&[TopicInfo]>, groups: bool) -
 
 fn nodes_table(nodes: &[NodeInfo]) -> String {
     let rows = nodes.iter().map(|node| {
-        let state = if node.reachable { "reachable" } else { "UNREACHABLE" };
-        let duty = node.duty.name();
+        let connection = if node.reachable { "reachable" } else { "UNREACHABLE" };
+        let state = node.duty.name();
         let moving = if node.moving > 0 { format!(" ({} moving)", node.moving) } else { String::new() };
         let clock = node.clock_offset_ms.map(|ms| format!("{ms:+} ms"));
         vec![
             node.node.0.to_string(),
             node.zone.clone(),
             node.client_address.clone(),
+            connection.into(),
             state.into(),
-            duty.into(),
             node.leads.to_string(),
             format!("{}{moving}", node.copies),
             optional(clock),
         ]
     });
     render(
-        &["NODE", "ZONE", "ADDRESS", "STATE", "DUTY", "LEADS", "COPIES", "CLOCK"],
+        &["NODE", "ZONE", "ADDRESS", "CONNECTION", "STATE", "LEADERS", "REPLICAS", "CLOCK"],
         &rows.collect::<Vec<_>>(),
     )
 }
@@ -129,7 +129,7 @@ fn groups_table(groups: &[GroupInfo]) -> String {
             format!("{}..{}", group.log_start, group.log_end),
             units::human_bytes(group.log_bytes),
             list(group.voters.iter().map(|node| node.0)),
-            learning(group),
+            learner_progress(group),
         ]
     });
     let header =
@@ -137,8 +137,8 @@ fn groups_table(groups: &[GroupInfo]) -> String {
     render(&header, &rows.collect::<Vec<_>>())
 }
 
-/// Who learns, and how much of the log each has: only the leader knows.
-fn learning(group: &GroupInfo) -> String {
+/// Lists the learners, with the share of the log that each has. Only the leader knows the shares.
+fn learner_progress(group: &GroupInfo) -> String {
     let entries = group.last_index.saturating_sub(group.purged_index).max(1);
     let learners = group.learners.iter().enumerate().map(|(at, node)| match group.learner_lags.get(at) {
         Some(lag) => format!("{} ({} %)", node.0, entries.saturating_sub(*lag) * 100 / entries),

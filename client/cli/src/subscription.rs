@@ -13,24 +13,24 @@ use serde_json::{Value, json};
 use crate::table::list;
 use crate::{Console, Failure, GlobalArgs, units};
 
-/// What can be done with the subscriptions of a topic. A topic is TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC.
+/// The subcommands of `subscription`. A topic is TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC.
 #[derive(Clone, Debug, Subcommand)]
 pub enum SubscriptionCommand {
-    /// Create a subscription of a topic
+    /// Create a subscription
     Create {
         /// TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
         topic: String,
-        /// The name of the subscription
+        /// Subscription name
         name: String,
-        /// Who gets which message; it cannot be changed later
+        /// How messages are distributed among consumers; cannot be changed later
         #[arg(long, value_enum, default_value_t = Kind::Shared)]
         kind: Kind,
-        /// Where it begins: earliest, latest, a time such as 2026-01-31T12:00:00Z, an age such as -1h; in a topic of one
-        /// partition also an offset
+        /// Start position: earliest, latest, a time such as 2026-01-31T12:00:00Z, an age such as -1h, or an offset if
+        /// the topic has one partition
         #[arg(long, default_value = "latest", value_parser = units::start, allow_hyphen_values = true)]
         from: Start,
-        /// Regions share it: what is acked in one is acked in all, and one at a time has the consumers. It appears in each
-        /// region that the namespace replicates to
+        /// Create it in every region that the namespace replicates to. Acks are replicated, and consumers are active in
+        /// one region at a time
         #[arg(long)]
         replicated: bool,
         #[command(flatten)]
@@ -38,93 +38,94 @@ pub enum SubscriptionCommand {
     },
     /// List the subscriptions of a topic
     List {
-        /// The topic
+        /// Topic name
         topic: String,
     },
-    /// Show a subscription's settings, and how far it is in each partition
+    /// Show a subscription's settings and its state in each partition
     Describe {
-        /// The topic
+        /// Topic name
         topic: String,
-        /// The subscription
+        /// Subscription name
         name: String,
     },
-    /// Show how far a subscription is behind, in messages and bytes; with --watch again and again
+    /// Show a subscription's backlog in messages and bytes
     Lag(lag::LagArgs),
     /// Change the settings of a subscription
     Update {
-        /// The topic
+        /// Topic name
         topic: String,
-        /// The subscription
+        /// Subscription name
         name: String,
         #[command(flatten)]
         settings: SettingsArgs,
     },
-    /// Delete a subscription with all that was acked; a later one of the same name is another one
+    /// Delete a subscription and its ack state; a new one with the same name starts afresh
     Delete {
-        /// The topic
+        /// Topic name
         topic: String,
-        /// The subscription
+        /// Subscription name
         name: String,
     },
-    /// Go on elsewhere: everything from there on is delivered again
+    /// Move a subscription to another position; all messages from there on are delivered again
     Seek(SeekArgs),
-    /// Make this region the one that has the consumers of a replicated subscription; those of the other region end
+    /// Make a replicated subscription active in this region, which disconnects the other region's consumers
     Takeover {
-        /// The topic
+        /// Topic name
         topic: String,
-        /// The subscription
+        /// Subscription name
         name: String,
     },
-    /// Ack the next messages of a partition unseen
+    /// Ack the next messages of a partition without delivering them
     Skip {
-        /// The topic
+        /// Topic name
         topic: String,
-        /// The subscription
+        /// Subscription name
         name: String,
-        /// The partition
+        /// Partition number
         #[arg(long)]
         partition: u32,
-        /// How many messages
+        /// Number of messages to skip
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
         messages: u64,
     },
-    /// Go on behind the newest message
+    /// Skip the whole backlog and continue after the newest message
     Clear {
-        /// The topic
+        /// Topic name
         topic: String,
-        /// The subscription
+        /// Subscription name
         name: String,
-        /// Only this partition
+        /// Clear only this partition
         #[arg(long)]
         partition: Option<u32>,
     },
 }
 
-/// Where a subscription goes on.
+/// Options of `seek`.
 #[derive(Clone, Debug, Args)]
 pub struct SeekArgs {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// The subscription
+    /// Subscription name
     name: String,
-    /// Where to: earliest, latest, a time such as 2026-01-31T12:00:00Z, an age such as -1h, or an offset of one partition
+    /// New position: earliest, latest, a time such as 2026-01-31T12:00:00Z, an age such as -1h, or an offset (for a
+    /// single partition)
     #[arg(long, value_parser = units::start, allow_hyphen_values = true)]
     to: Start,
-    /// Only this partition
+    /// Seek only in this partition
     #[arg(long)]
     partition: Option<u32>,
 }
 
-/// Who gets which message.
+/// A subscription kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Kind {
-    /// One consumer gets everything; a second one is refused
+    /// One consumer gets all messages; a second consumer is rejected
     Exclusive,
-    /// One consumer of each partition gets everything; the others stand by
+    /// One active consumer per partition; the others stand by
     Failover,
     /// Each message goes to one of the consumers
     Shared,
-    /// Each key goes to one of the consumers
+    /// All messages with the same key go to the same consumer
     KeyShared,
 }
 
@@ -139,16 +140,16 @@ impl From<Kind> for SubscriptionKind {
     }
 }
 
-/// How the wait before a message is delivered again grows.
+/// How the redelivery backoff grows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Growth {
-    /// By the same time with each attempt
+    /// Add the initial backoff with each attempt
     Linear,
-    /// Doubled with each attempt
+    /// Double with each attempt
     Exponential,
 }
 
-/// A number of attempts; `None`: for ever.
+/// The maximum number of attempts. `None` means unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Attempts(Option<u32>);
 
@@ -157,39 +158,39 @@ fn attempts(text: &str) -> Result<Attempts, String> {
         "none" => Ok(Attempts(None)),
         text => match text.parse() {
             Ok(most @ 1..) => Ok(Attempts(Some(most))),
-            _ => Err("write a number from 1 on, or none to try for ever".into()),
+            _ => Err("use a number of at least 1, or none for unlimited attempts".into()),
         },
     }
 }
 
-/// Settings; what is not said stays as it is, in a new subscription as by default.
+/// Subscription settings. Omitted options keep their current value, or the default in a new subscription.
 #[derive(Clone, Debug, Args)]
 pub struct SettingsArgs {
-    /// How long a consumer may hold a message without a word, such as 30s
+    /// How long a consumer may hold a message before it is redelivered, such as 30s
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     lease: Option<Duration>,
-    /// How long a message that failed waits for the first time, such as 1s
+    /// Initial backoff before a failed message is redelivered, such as 1s
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     backoff: Option<Duration>,
-    /// The longest such wait, such as 1m
+    /// Maximum backoff, such as 1m
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     backoff_max: Option<Duration>,
-    /// How the wait grows
+    /// How the backoff grows with each attempt
     #[arg(long, value_enum)]
     backoff_growth: Option<Growth>,
-    /// After so many failed attempts a message goes to the dead-letter topic; none: it is tried for ever
+    /// Dead-letter a message after this many failed attempts, or none for unlimited attempts
     #[arg(long, value_name = "NUMBER", value_parser = attempts)]
     attempts: Option<Attempts>,
-    /// Where messages go after their last attempt; none: nowhere
+    /// Topic that receives messages after their last attempt, or none
     #[arg(long, value_name = "TOPIC")]
     dead_letter: Option<String>,
-    /// Where messages go first after their last attempt, to be tried there as often again, later; none: nowhere
+    /// Retry topic, where a message gets the same number of attempts again before it is dead-lettered, or none
     #[arg(long, value_name = "TOPIC")]
     retry: Option<String>,
-    /// Whether retention waits for it; otherwise it ends soon after its last consumer
+    /// Whether the subscription holds back retention; a non-durable one is deleted soon after its last consumer leaves
     #[arg(long, value_name = "BOOL")]
     durable: Option<bool>,
-    /// Delete it after so long without a consumer, such as 7d; none: never
+    /// Delete the subscription after this long without a consumer, such as 7d, or none for never
     #[arg(long, value_name = "DURATION", value_parser = units::age)]
     idle: Option<units::Bound>,
 }
@@ -209,7 +210,7 @@ impl SettingsArgs {
             Growth::Exponential => Backoff::Exponential { first_ms: first, max_ms: most },
         };
         rules.attempts_max = self.attempts.map_or(rules.attempts_max, |attempts| attempts.0);
-        let topic = |said: Option<String>, before: Option<String>| match said {
+        let topic = |option: Option<String>, before: Option<String>| match option {
             None => before,
             Some(none) if none == "none" => None,
             topic => topic,
@@ -234,9 +235,10 @@ pub(crate) async fn run(
         SubscriptionCommand::Create { topic, name, kind, from, replicated, settings } => {
             let mut defaults = SubscriptionSettings { replicated, ..SubscriptionSettings::default() };
             defaults.rules.kind = kind.into();
+            let subject = label(&topic, &name);
             let new = NewSubscription { topic, name, settings: settings.apply(defaults), start: from };
             let created = admin.create_subscription(new).await?;
-            warn_pending(&created.pending_partitions, "do not know it yet", global, console);
+            warn_pending(&subject, &created.pending_partitions, "have not created it yet", global, console);
             (print::created(&created), print::changed_json(&created))
         }
         SubscriptionCommand::List { topic } => {
@@ -246,18 +248,20 @@ pub(crate) async fn run(
         }
         SubscriptionCommand::Describe { topic, name } => {
             let found = admin.get_subscription(&topic, &name).await?;
-            (print::describe(&found), print::standings_json(&found))
+            (print::describe(&found), print::describe_json(&found))
         }
         SubscriptionCommand::Update { topic, name, settings } => {
             let before = admin.get_subscription(&topic, &name).await?.subscription;
             let settings = settings.apply(before.settings);
             let changed = admin.update_subscription(&topic, &name, &settings, Some(&before.etag)).await?;
-            warn_pending(&changed.pending_partitions, "do not follow the change yet", global, console);
+            let problem = "have not applied the change yet";
+            warn_pending(&label(&topic, &name), &changed.pending_partitions, problem, global, console);
             (print::settings(&changed.subscription), print::changed_json(&changed))
         }
         SubscriptionCommand::Delete { topic, name } => {
             let deleted = admin.delete_subscription(&topic, &name, None).await?;
-            warn_pending(&deleted.pending_partitions, "have not dropped it yet, and will", global, console);
+            let problem = "have not deleted it yet, but will";
+            warn_pending(&label(&topic, &name), &deleted.pending_partitions, problem, global, console);
             let json = json!({
                 "topic": topic,
                 "subscription": name,
@@ -268,22 +272,22 @@ pub(crate) async fn run(
         }
         SubscriptionCommand::Takeover { topic, name } => {
             let taken = admin.take_over_subscription(&topic, &name).await?;
-            let why = "have no leader: there the other region stays the active one; run this again";
-            warn_pending(&taken.pending_partitions, why, global, console);
+            let why = "have no leader and stay active in the other region, so repeat the command";
+            warn_pending(&label(&topic, &name), &taken.pending_partitions, why, global, console);
             let json = json!({
                 "topic": topic,
                 "subscription": name,
                 "epoch": taken.epoch,
                 "pending_partitions": taken.pending_partitions,
             });
-            (format!("this region has subscription {name} of {topic}, from epoch {} on", taken.epoch), json)
+            (format!("subscription {name} of {topic} is active in this region, epoch {}", taken.epoch), json)
         }
         moving => moved(moving, client).await?,
     };
     Ok(console.result(global.output, &human, &json)?)
 }
 
-/// Seek, skip and clear.
+/// Runs `seek`, `skip` or `clear`.
 async fn moved(command: SubscriptionCommand, client: &Client) -> Result<(String, Value), Failure> {
     let admin = client.admin();
     let moved = match command {
@@ -301,10 +305,15 @@ async fn moved(command: SubscriptionCommand, client: &Client) -> Result<(String,
     Ok((print::moved(&moved), print::moved_json(&moved)))
 }
 
-fn warn_pending(partitions: &[u32], what: &str, global: &GlobalArgs, console: &mut Console) {
+/// Names a subscription in a warning.
+fn label(topic: &str, name: &str) -> String {
+    format!("subscription {name} of {topic}")
+}
+
+fn warn_pending(subject: &str, partitions: &[u32], what: &str, global: &GlobalArgs, console: &mut Console) {
     if !partitions.is_empty() {
         let numbers = list(partitions.iter().map(|p| u64::from(*p)));
-        let text = format!("partitions {numbers} {what}; see `meridian subscription describe`");
+        let text = format!("{subject}: partitions {numbers} {what}; see `meridian subscription describe`");
         console.warn(global.output, &text);
     }
 }

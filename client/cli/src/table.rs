@@ -1,23 +1,18 @@
-//! Columns for people.
+//! Tables for human-readable output.
 
-/// Rows under a header, each column as wide as its widest cell.
+use comfy_table::{Table, presets};
+
+/// Renders a borderless table with two spaces between columns. Every line ends with a newline.
 pub(crate) fn render(header: &[&str], rows: &[Vec<String>]) -> String {
-    let width_of = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
-        cells.chain([header[column].len()]).max().unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..header.len()).map(width_of).collect();
-    let mut out = String::new();
-    let header = header.iter().map(|name| name.to_string()).collect::<Vec<_>>();
-    for row in std::iter::once(&header).chain(rows) {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
-        out.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
-        out.push('\n');
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(header).add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
     }
-    out
+    table.trim_fmt() + "\n"
 }
 
-/// A number that may be absent.
+/// Formats a value, or `-` if it is absent.
 pub(crate) fn optional(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_string(), |value| value.to_string())
 }
@@ -36,5 +31,11 @@ mod tests {
         let table =
             render(&["A", "LONG"], &[vec!["wide cell".into(), "1".into()], vec!["b".into(), "22".into()]]);
         assert_eq!(table, "A          LONG\nwide cell  1\nb          22\n");
+    }
+
+    #[test]
+    fn rows_may_be_short_or_absent() {
+        assert_eq!(render(&["A", "B", "C"], &[vec!["1".into(), "2".into()]]), "A  B  C\n1  2\n");
+        assert_eq!(render(&["A", "B"], &[]), "A  B\n");
     }
 }

@@ -6,19 +6,19 @@ use serde_json::json;
 
 use crate::{Console, Failure, GlobalArgs};
 
-/// What can be done with tenants.
+/// The subcommands of `tenant`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum TenantCommand {
     /// Create a tenant
     Create {
-        /// Its name
+        /// Tenant name
         name: String,
     },
     /// List all tenants
     List,
     /// Delete an empty tenant
     Delete {
-        /// Its name
+        /// Tenant name
         name: String,
     },
 }

@@ -10,17 +10,17 @@ use serde_json::{Value, json};
 use crate::table::{list, optional, render};
 use crate::{Console, Failure, GlobalArgs, units};
 
-/// What can be done with topics. A name is TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC.
+/// The subcommands of `topic`. A name is TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC.
 #[derive(Clone, Debug, Subcommand)]
 pub enum TopicCommand {
     /// Create a topic
     Create {
         /// TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
         name: String,
-        /// How many partitions
+        /// Number of partitions
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
         partitions: u32,
-        /// Copies of each partition [default: three, or as many as there are nodes]
+        /// Replicas per partition [default: 3, or the number of nodes if fewer]
         #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
         replication: Option<u32>,
         #[command(flatten)]
@@ -30,21 +30,21 @@ pub enum TopicCommand {
     },
     /// List the topics of a tenant
     List {
-        /// The tenant [default: default]
+        /// Tenant name [default: default]
         #[arg(long, default_value = "")]
         tenant: String,
-        /// Only this namespace
+        /// List only this namespace
         #[arg(long, default_value = "")]
         namespace: String,
     },
-    /// Show a topic's settings and where its partitions live
+    /// Show a topic's settings and the leader and replicas of each partition
     Describe {
-        /// The topic
+        /// Topic name
         name: String,
     },
-    /// Change what a topic keeps, and when its messages are delivered
+    /// Change a topic's retention, maximum delay or TTL
     Update {
-        /// The topic
+        /// Topic name
         name: String,
         #[command(flatten)]
         retention: RetentionArgs,
@@ -53,28 +53,28 @@ pub enum TopicCommand {
     },
     /// Delete a topic with all its messages
     Delete {
-        /// The topic
+        /// Topic name
         name: String,
     },
-    /// Show the next messages of a topic, or of a subscription, without taking them
+    /// Show the next messages of a topic or subscription without consuming them
     Peek(peek::PeekArgs),
-    /// Add partitions; keys re-route: the order of a key holds from then on only within its new partition
+    /// Add partitions. Keys may move to another partition, so per-key order is not kept across the change
     AddPartitions {
-        /// The topic
+        /// Topic name
         name: String,
-        /// How many there shall be in all
+        /// New total number of partitions
         #[arg(long)]
         total: u32,
     },
 }
 
-/// What a topic keeps; what is not said stays as it is, in a new topic for ever.
+/// Retention options. Omitted options keep their current value; a new topic keeps everything.
 #[derive(Clone, Debug, Args)]
 pub struct RetentionArgs {
-    /// Remove messages older than this, such as 7d; none: keep for ever
+    /// Remove messages older than this, such as 7d, or none for no limit
     #[arg(long, value_name = "AGE", value_parser = units::age)]
     retention_age: Option<units::Bound>,
-    /// Remove the oldest messages of a partition beyond this size, such as 10GiB; none: no bound
+    /// Remove the oldest messages when a partition exceeds this size, such as 10GiB, or none for no limit
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     retention_bytes: Option<units::Bound>,
 }
@@ -88,19 +88,19 @@ impl RetentionArgs {
     }
 }
 
-/// When subscriptions get a topic's messages; what is not said stays as it is.
+/// Delay and expiry options. Omitted options keep their current value.
 #[derive(Clone, Debug, Args)]
 pub struct DeliveryArgs {
-    /// The longest delay that a message may ask for, such as 30d; none: as its namespace says, or seven days
+    /// Maximum delivery delay of a message, such as 30d, or none to inherit (from the namespace, otherwise 7d)
     #[arg(long, value_name = "DURATION", value_parser = units::age)]
     delay_max: Option<units::Bound>,
-    /// How long messages live that do not say so themselves, such as 1h; none: as its namespace says, or for ever
+    /// TTL of messages that set no expiry, such as 1h, or none to inherit (from the namespace, otherwise unlimited)
     #[arg(long, value_name = "DURATION", value_parser = units::age)]
     ttl: Option<units::Bound>,
 }
 
 impl DeliveryArgs {
-    pub(crate) fn says_nothing(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.delay_max.is_none() && self.ttl.is_none()
     }
 
@@ -143,14 +143,15 @@ pub(crate) async fn run(
             let mut json = to_json(&changed.topic);
             json["control_index"] = changed.control_index.into();
             json["pending_partitions"] = json!(changed.pending_partitions);
-            warn_pending(&changed.pending_partitions, "have not confirmed the change yet", global, console);
+            let problem = "have not confirmed the change yet";
+            warn_pending(&changed.topic, &changed.pending_partitions, problem, global, console);
             (describe(&changed.topic), json)
         }
         TopicCommand::Delete { name } => {
             let deleted = client.admin().delete_topic(&name).await?;
             let human = match deleted.pending {
                 true => {
-                    format!("deleting topic {name}: it takes no messages any more, its data is being removed")
+                    format!("deleting topic {name}: it rejects publishes and its data is being removed")
                 }
                 false => format!("deleted topic {name}"),
             };
@@ -177,48 +178,56 @@ async fn create(
     console: &mut Console,
 ) -> Result<(String, Value), Failure> {
     let created = client.admin().create_topic(topic).await?;
-    warn_pending(&created.pending_partitions, "have no leader yet", global, console);
+    warn_pending(&created.topic, &created.pending_partitions, "have no leader yet", global, console);
     let mut json = to_json(&created.topic);
     json["control_index"] = created.control_index.into();
     json["pending_partitions"] = json!(created.pending_partitions);
     let topic = &created.topic;
-    let (partitions, copies) = (topic.partitions.len(), topic.replication);
+    let (partitions, replicas) = (topic.partitions.len(), topic.replication);
     let human = format!(
-        "created topic {}: partitions {partitions}, copies {copies}, keeps {}",
+        "created topic {}: partitions {partitions}, replicas {replicas}, retention {}",
         topic.name,
-        keeps(topic)
+        retention_text(topic)
     );
     Ok((human, json))
 }
 
-fn warn_pending(partitions: &[u32], what: &str, global: &GlobalArgs, console: &mut Console) {
+fn warn_pending(
+    topic: &TopicInfo,
+    partitions: &[u32],
+    what: &str,
+    global: &GlobalArgs,
+    console: &mut Console,
+) {
     if !partitions.is_empty() {
         let numbers = list(partitions.iter().map(|p| u64::from(*p)));
-        console.warn(global.output, &format!("partitions {numbers} {what}; see `meridian topic describe`"));
+        let name = &topic.name;
+        let text = format!("partitions {numbers} of topic {name} {what}; see `meridian topic describe`");
+        console.warn(global.output, &text);
     }
 }
 
-/// What a topic keeps, in words.
-fn keeps(topic: &TopicInfo) -> String {
+/// Describes a topic's retention.
+fn retention_text(topic: &TopicInfo) -> String {
     match (topic.retention.age_ms, topic.retention.bytes) {
-        (None, None) => "everything".into(),
+        (None, None) => "unlimited".into(),
         (Some(age), None) => units::human_age(age),
-        (None, Some(bytes)) => format!("{} a partition", units::human_bytes(bytes)),
+        (None, Some(bytes)) => format!("{} per partition", units::human_bytes(bytes)),
         (Some(age), Some(bytes)) => {
-            format!("{} and {} a partition", units::human_age(age), units::human_bytes(bytes))
+            format!("{} and {} per partition", units::human_age(age), units::human_bytes(bytes))
         }
     }
 }
 
-/// When subscriptions get messages, in words, where that is not as by default.
-fn delivers(topic: &TopicInfo) -> String {
+/// Describes the maximum delay and the TTL in effect, if they are set.
+fn delivery_text(topic: &TopicInfo) -> String {
     let delivery = &topic.delivery_in_force;
-    let delay = delivery.delay_ms_max.map(|ms| format!(", delays at most {}", units::human_age(ms)));
-    let ttl = delivery.ttl_ms.map(|ms| format!(", messages live {}", units::human_age(ms)));
+    let delay = delivery.delay_ms_max.map(|ms| format!(", maximum delay {}", units::human_age(ms)));
+    let ttl = delivery.ttl_ms.map(|ms| format!(", TTL {}", units::human_age(ms)));
     format!("{}{}", delay.unwrap_or_default(), ttl.unwrap_or_default())
 }
 
-/// One line for each topic.
+/// Renders one row per topic.
 pub(crate) fn topics_table(topics: &[TopicInfo]) -> String {
     let rows = topics.iter().map(|topic| {
         let leaderless = topic.partitions.iter().filter(|partition| partition.leader.is_none()).count();
@@ -227,12 +236,14 @@ pub(crate) fn topics_table(topics: &[TopicInfo]) -> String {
             (false, 0) => "ok".to_string(),
             (false, some) => format!("{some} without leader"),
         };
-        let (partitions, copies) = (topic.partitions.len().to_string(), topic.replication.to_string());
-        vec![topic.name.to_string(), partitions, copies, keeps(topic), state]
+        let (partitions, replicas) = (topic.partitions.len().to_string(), topic.replication.to_string());
+        vec![topic.name.to_string(), partitions, replicas, retention_text(topic), state]
     });
     match topics.is_empty() {
-        true => "no topics; `meridian topic create NAME` makes one".into(),
-        false => render(&["TOPIC", "PARTITIONS", "COPIES", "KEEPS", "STATE"], &rows.collect::<Vec<_>>()),
+        true => "no topics; create one with `meridian topic create NAME`".into(),
+        false => {
+            render(&["TOPIC", "PARTITIONS", "REPLICAS", "RETENTION", "STATE"], &rows.collect::<Vec<_>>())
+        }
     }
 }
 
@@ -248,12 +259,13 @@ fn describe(topic: &TopicInfo) -> String {
     });
     let table = render(&["PARTITION", "LEADER", "REPLICAS", "GROUP", "LOG"], &rows.collect::<Vec<_>>());
     let state = if topic.deleting { ", being deleted" } else { "" };
-    let (name, copies, keeps, delivers) = (&topic.name, topic.replication, keeps(topic), delivers(topic));
-    format!("topic {name}: copies {copies}, keeps {keeps}{delivers}{state}\n{table}")
+    let (name, replicas, retention, delivery) =
+        (&topic.name, topic.replication, retention_text(topic), delivery_text(topic));
+    format!("topic {name}: replicas {replicas}, retention {retention}{delivery}{state}\n{table}")
 }
 
-fn delivery(said: &DeliveryPolicy) -> Value {
-    json!({ "delay_ms_max": said.delay_ms_max, "ttl_ms": said.ttl_ms })
+fn delivery(policy: &DeliveryPolicy) -> Value {
+    json!({ "delay_ms_max": policy.delay_ms_max, "ttl_ms": policy.ttl_ms })
 }
 
 /// A topic as JSON.

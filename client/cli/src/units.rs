@@ -1,32 +1,33 @@
-//! Durations, sizes and points in time as people write them.
+//! Parses and formats durations, sizes and times.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bytesize::ByteSize;
 use meridian_sdk::{Offset, Start, UnixMs};
 
-/// A bound of retention; `None`: for ever, or any size.
+/// An optional limit, in milliseconds or bytes. `None` means unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bound(pub(crate) Option<u64>);
 
-/// `7d`, `1h 30m`, `500ms`; zero is fine.
+/// Parses a duration such as `7d`, `1h 30m` or `500ms`. Zero is allowed.
 ///
 /// # Errors
-/// In words, with examples.
+/// Returns a message with examples of valid input.
 pub fn period(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text.trim())
-        .map_err(|error| format!("{error}; write for instance 30s, 2h or 7d"))
+        .map_err(|error| format!("{error}; use a duration such as 30s, 2h or 7d"))
 }
 
-/// The same, above zero.
+/// Parses a duration that must be greater than zero.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let duration = period(text)?;
     match duration.is_zero() {
-        true => Err("must be above zero".into()),
+        true => Err("must be greater than zero".into()),
         false => Ok(duration),
     }
 }
 
-/// `7d`, or `none` for ever.
+/// Parses a duration such as `7d` into milliseconds, or `none` for no limit.
 pub(crate) fn age(text: &str) -> Result<Bound, String> {
     match text {
         "none" => Ok(Bound(None)),
@@ -34,7 +35,7 @@ pub(crate) fn age(text: &str) -> Result<Bound, String> {
     }
 }
 
-/// `10GiB`, `500MB`, `1048576`, or `none` for no bound.
+/// Parses a size such as `10GiB`, `500MB` or `1048576`, or `none` for no limit.
 pub(crate) fn size(text: &str) -> Result<Bound, String> {
     match text {
         "none" => Ok(Bound(None)),
@@ -42,12 +43,15 @@ pub(crate) fn size(text: &str) -> Result<Bound, String> {
     }
 }
 
-/// `10GiB`, `500MB`, `1.5k`, `1048576`: bytes, above zero.
+/// Parses a size such as `10GiB`, `500MB`, `1.5k` or `1048576` into bytes. It must be greater than zero.
+///
+/// The parser of `bytesize` is not used: it reads `k`, `m`, `g` and `t` as powers of 1000, which are powers of 1024
+/// here, and it saturates on overflow instead of failing.
 ///
 /// # Errors
-/// In words, with examples.
+/// Returns a message with examples of valid input.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    let wrong = |why: &str| format!("{why}; write for instance 512MiB or 10GiB");
+    let wrong = |why: &str| format!("{why}; use a size such as 512MiB or 10GiB");
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
@@ -61,33 +65,33 @@ pub fn bytes(text: &str) -> Result<u64, String> {
         "mb" => 1_000_000,
         "gb" => 1_000_000_000,
         "tb" => 1_000_000_000_000,
-        _ => return Err(wrong(&format!("{unit:?} is no unit of size"))),
+        _ => return Err(wrong(&format!("unknown size unit {unit:?}"))),
     };
     let bytes = match number.parse::<u64>() {
         Ok(whole) => whole.checked_mul(scale),
         Err(_) => {
-            let number: f64 = number.parse().map_err(|_| wrong(&format!("{text:?} is no size")))?;
+            let number: f64 = number.parse().map_err(|_| wrong(&format!("invalid size {text:?}")))?;
             Some(number * scale as f64).filter(|bytes| *bytes < u64::MAX as f64).map(|bytes| bytes as u64)
         }
     };
     match bytes.ok_or_else(|| wrong("too large"))? {
-        0 => Err(wrong("must be above zero")),
+        0 => Err(wrong("must be greater than zero")),
         bytes => Ok(bytes),
     }
 }
 
-/// A time: RFC 3339, or milliseconds since 1970 with `ms` behind.
+/// Parses a time: RFC 3339, or Unix milliseconds with the suffix `ms`.
 pub(crate) fn time(text: &str) -> Result<UnixMs, String> {
     if let Some(Ok(ms)) = text.strip_suffix("ms").map(str::parse) {
         return Ok(UnixMs(ms));
     }
     let time = humantime::parse_rfc3339_weak(text).map_err(|_| {
-        format!("{text:?} is no time; write for instance 2026-01-31T12:00:00Z or 1769860800000ms")
+        format!("invalid time {text:?}; use a time such as 2026-01-31T12:00:00Z or 1769860800000ms")
     })?;
     Ok(UnixMs(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64))
 }
 
-/// `earliest`, `latest`, an offset, a time (RFC 3339, or milliseconds since 1970 with `ms` behind), or `-1h`.
+/// Parses a start position: `earliest`, `latest`, an offset, a time as for [`time`], or an age such as `-1h`.
 pub(crate) fn start(text: &str) -> Result<Start, String> {
     let at = |time: SystemTime| {
         let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -107,26 +111,19 @@ pub(crate) fn start(text: &str) -> Result<Start, String> {
         "latest" => Ok(Start::Latest),
         text => humantime::parse_rfc3339_weak(text).map(at).map_err(|_| {
             format!(
-                "{text:?} is neither earliest, latest, an offset such as 42, a time such as \
-                 2026-01-31T12:00:00Z or 1769860800000ms, nor an age such as -1h"
+                "invalid position {text:?}; use earliest, latest, an offset such as 42, a time such as \
+                 2026-01-31T12:00:00Z or 1769860800000ms, or an age such as -1h"
             )
         }),
     }
 }
 
-/// Bytes for people: `1.7 MiB`.
+/// Formats a size with binary units, such as `1.7 MiB`.
 pub(crate) fn human_bytes(bytes: u64) -> String {
-    let mut value = bytes as f64;
-    for unit in ["B", "KiB", "MiB", "GiB"] {
-        if value < 1024.0 {
-            return if unit == "B" { format!("{bytes} B") } else { format!("{value:.1} {unit}") };
-        }
-        value /= 1024.0;
-    }
-    format!("{value:.1} TiB")
+    ByteSize::b(bytes).display().iec().to_string()
 }
 
-/// Milliseconds for people: `7days`.
+/// Formats milliseconds as a duration, such as `7days`.
 pub(crate) fn human_age(ms: u64) -> String {
     humantime::format_duration(Duration::from_millis(ms)).to_string()
 }
@@ -136,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_and_ages() {
+    fn sizes_and_ages_are_parsed() {
         assert_eq!(size("10GiB"), Ok(Bound(Some(10 << 30))));
         assert_eq!(size("1.5k"), Ok(Bound(Some(1536))));
         assert_eq!(size("2 MB"), Ok(Bound(Some(2_000_000))));
@@ -151,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn starts() {
+    fn start_positions_are_parsed() {
         assert_eq!(start("earliest"), Ok(Start::Earliest));
         assert_eq!(start("latest"), Ok(Start::Latest));
         assert_eq!(start("42"), Ok(Start::Offset(Offset(42))));
@@ -164,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn times() {
+    fn times_are_parsed() {
         assert_eq!(time("1500ms"), Ok(UnixMs(1500)));
         assert_eq!(time("1970-01-01T00:00:02Z"), Ok(UnixMs(2000)));
         for bad in ["", "5s", "tomorrow", "-1ms"] {
@@ -173,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_for_people() {
+    fn sizes_and_ages_are_formatted() {
         assert_eq!((human_bytes(1023).as_str(), human_bytes(1_784_866).as_str()), ("1023 B", "1.7 MiB"));
         assert_eq!(human_age(90_000), "1m 30s");
     }

@@ -11,7 +11,7 @@ use crate::{Console, Failure, GlobalArgs};
 /// The subcommands of `upgrade`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum UpgradeCommand {
-    /// Show the cluster's feature level, the levels that each node supports, and what waits for a finalize
+    /// Show the cluster's feature level, the levels that each node supports, and the features that need a finalize
     Status,
     /// Raise the feature level once every node runs the new release. Nodes cannot be rolled back afterwards
     Finalize,

@@ -1,13 +1,15 @@
-//! Addresses as users write them: `host:port`, or with `http://` before it.
+//! Parses node addresses: `host:port`, optionally prefixed with `http://`.
 
 use crate::Error;
 
-/// `host:port` from `host:port`, `http://host:port` or `http://host:port/`.
+/// Normalizes `host:port`, `http://host:port` or `http://host:port/` to `host:port`.
 pub(crate) fn parse(address: &str) -> Result<String, Error> {
     let wrong = |why: &str| Error::invalid("server", format!("{address:?} {why}; write host:port"));
     let trimmed = address.trim();
     if trimmed.starts_with("https://") {
-        return Err(wrong("asks for TLS, which this client does not speak"));
+        return Err(wrong(
+            "has an https:// prefix, but TLS is enabled by giving the client a CA certificate",
+        ));
     }
     let bare = trimmed.strip_prefix("http://").unwrap_or(trimmed).trim_end_matches('/');
     let Some((host, port)) = bare.rsplit_once(':') else {
@@ -27,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_spellings_mean_the_same() {
+    fn address_accepts_http_prefix() {
         for spelling in ["node-1:7171", "http://node-1:7171", "http://node-1:7171/", " node-1:7171 "] {
             assert_eq!(parse(spelling).expect("a good address"), "node-1:7171");
         }
@@ -35,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_addresses_say_what_is_wrong() {
+    fn invalid_address_error_shows_expected_form() {
         for bad in ["node-1", ":7171", "node-1:port", "node-1:0", "https://node-1:7171", "a/b:1", ""] {
             let error = parse(bad).expect_err(bad);
             assert!(error.to_string().contains("host:port"), "{error}");

@@ -1,4 +1,4 @@
-//! How long to wait before the next attempt: doubling, bounded, with jitter.
+//! Capped exponential backoff with jitter.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use crate::random::Random;
 
 const FIRST: Duration = Duration::from_millis(20);
 const MOST: Duration = Duration::from_secs(1);
-/// Where many wait for an election, which is over in about a second.
-const MOST_BRISK: Duration = Duration::from_millis(200);
+/// The cap while waiting for a leader election, which takes about a second.
+const MOST_FOR_ELECTION: Duration = Duration::from_millis(200);
 
-/// One row of attempts.
+/// The backoff state of one series of attempts.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     attempts: u32,
@@ -23,13 +23,13 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// With short pauses: for partitions that wait for a leader.
-    pub(crate) fn brisk() -> Self {
-        Self { most: MOST_BRISK, ..Self::default() }
+    /// A backoff with a low cap, for partitions that wait for a leader.
+    pub(crate) fn for_election() -> Self {
+        Self { most: MOST_FOR_ELECTION, ..Self::default() }
     }
 
-    /// The next pause: at least `hint` and up to a quarter more, so that those who were told the same do not come back
-    /// together; without a hint, or where that is longer, between half and all of the doubled step.
+    /// Returns the next pause, which is the longer of two: the server's `hint` plus up to 25%, so that clients given
+    /// the same hint do not retry together, and a random 50% to 100% of the exponential step.
     pub(crate) fn next(&mut self, hint: Duration, random: &Random) -> Duration {
         let step = FIRST.saturating_mul(1 << self.attempts.min(10)).min(self.most);
         self.attempts += 1;
@@ -38,12 +38,12 @@ impl Backoff {
         (hint + spread).max(Duration::from_micros(half + random.below(half + 1)))
     }
 
-    /// Attempts so far.
+    /// The number of attempts since the last reset.
     pub(crate) fn attempts(&self) -> u32 {
         self.attempts
     }
 
-    /// Something worked: begin anew.
+    /// Restarts from the shortest pause, after a success.
     pub(crate) fn reset(&mut self) {
         self.attempts = 0;
     }
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_to_a_bound() {
+    fn backoff_grows_to_its_cap() {
         let random = Random::new(Some(7));
         let mut backoff = Backoff::default();
         let pauses: Vec<Duration> = (0..40).map(|_| backoff.next(Duration::ZERO, &random)).collect();
@@ -64,10 +64,10 @@ mod tests {
     }
 
     #[test]
-    fn two_that_are_told_the_same_come_back_apart_and_not_too_soon() {
+    fn backoff_jitters_above_the_hint() {
         let hint = Duration::from_secs(1);
         let pauses = |seed| {
-            let (random, mut backoff) = (Random::new(Some(seed)), Backoff::brisk());
+            let (random, mut backoff) = (Random::new(Some(seed)), Backoff::for_election());
             (0..20).map(|_| backoff.next(hint, &random)).collect::<Vec<_>>()
         };
         let (one, other) = (pauses(1), pauses(2));

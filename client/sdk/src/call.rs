@@ -1,4 +1,4 @@
-//! One call with its attempts: whom to ask, when to ask again, when to give up.
+//! Retries unary calls: node selection, redirects, backoff and deadlines.
 
 use std::time::Duration;
 
@@ -15,30 +15,30 @@ use crate::channels::innermost;
 use crate::client::Shared;
 use crate::node_channel::NodeChannel;
 
-/// What may be done after an attempt whose outcome is unknown.
+/// Whether a call may be retried after an attempt with an unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Repeat {
-    /// Repeating has no further effect: reads, and changes with a request id.
+    /// The call is idempotent: a read, or a change with a request id.
     Safe,
-    /// Repeating could do it twice: give up as [`Error::Indeterminate`].
+    /// A retry could apply it twice, so the call fails with [`Error::Indeterminate`].
     Unsafe,
 }
 
-/// A call to make.
+/// The retry policy of one call.
 pub(crate) struct Call<'a> {
-    /// For errors: "create topic".
+    /// The operation and its resource, for errors: "create topic orders".
     pub(crate) what: &'a str,
-    /// Whom to ask first, such as a leader. Absent: anyone.
+    /// The node to try first, such as a leader. `None` means any node.
     pub(crate) first: Option<String>,
     pub(crate) repeat: Repeat,
-    /// Over all attempts.
+    /// The timeout across all attempts.
     pub(crate) timeout: Duration,
-    /// For one attempt.
-    pub(crate) patience: Duration,
+    /// The timeout of one attempt.
+    pub(crate) attempt_timeout: Duration,
 }
 
 impl Shared {
-    /// Makes the call at any node, with attempts until the operation timeout.
+    /// Makes an idempotent call at any node, retrying until the operation timeout.
     pub(crate) async fn call<T, F>(&self, what: &str, attempt: F) -> Result<T, Error>
     where
         F: Fn(NodeChannel) -> BoxFuture<'static, Result<Response<T>, Status>>,
@@ -46,23 +46,23 @@ impl Shared {
         self.call_as(self.usual(what, None), attempt).await
     }
 
-    /// Makes a change that may wait for a whole group of nodes, so that one attempt gets more time.
+    /// Makes an idempotent change. It may wait for a whole Raft group, so each attempt gets a longer timeout.
     pub(crate) async fn change<T, F>(&self, what: &str, attempt: F) -> Result<T, Error>
     where
         F: Fn(NodeChannel) -> BoxFuture<'static, Result<Response<T>, Status>>,
     {
         let usual = self.usual(what, None);
-        let patience = usual.patience.max(usual.timeout / 2);
-        self.call_as(Call { patience, ..usual }, attempt).await
+        let attempt_timeout = usual.attempt_timeout.max(usual.timeout / 2);
+        self.call_as(Call { attempt_timeout, ..usual }, attempt).await
     }
 
-    /// A repeatable call with the configured bounds.
+    /// The policy of an idempotent call with the configured timeouts.
     pub(crate) fn usual<'a>(&self, what: &'a str, first: Option<String>) -> Call<'a> {
-        let (timeout, patience) = (self.config.operation_timeout, self.config.attempt_timeout);
-        Call { what, first, repeat: Repeat::Safe, timeout, patience }
+        let (timeout, attempt_timeout) = (self.config.operation_timeout, self.config.attempt_timeout);
+        Call { what, first, repeat: Repeat::Safe, timeout, attempt_timeout }
     }
 
-    /// Makes the call. Dropping the future abandons it; what was sent may still take effect.
+    /// Makes a call with the given policy. Dropping the future abandons it, but a sent request may still take effect.
     pub(crate) async fn call_as<T, F>(&self, call: Call<'_>, attempt: F) -> Result<T, Error>
     where
         F: Fn(NodeChannel) -> BoxFuture<'static, Result<Response<T>, Status>>,
@@ -72,12 +72,14 @@ impl Shared {
         let mut next = call.first.clone();
         let mut unreachable = 0;
         loop {
-            let address = next.take().unwrap_or_else(|| self.channels.anyone());
-            let error =
-                match self.attempt(&address, deadline.min(Instant::now() + call.patience), &attempt).await {
-                    Ok(response) => return Ok(response),
-                    Err(error) => error,
-                };
+            let address = next.take().unwrap_or_else(|| self.channels.any_node());
+            let error = match self
+                .attempt(&address, deadline.min(Instant::now() + call.attempt_timeout), &attempt)
+                .await
+            {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
             let known = self.channels.all().len();
             unreachable = if matches!(error, Error::Connect { .. }) { unreachable + 1 } else { 0 };
             let (again, hint) = judge(&error, call.repeat);
@@ -111,11 +113,11 @@ impl Shared {
                 if is_transport(&status) {
                     self.channels.suspect(address);
                 } else if Failure::from_status(&status).reason() == ErrorReason::Unavailable {
-                    self.channels.turn();
+                    self.channels.rotate();
                 }
                 let mut failure = Failure::from_status(&status);
                 if Failure::told_by(&status).is_none() && std::error::Error::source(&status).is_some() {
-                    // The connection says why better than what was made of it.
+                    // The transport's root cause says more than the status derived from it.
                     failure.message = innermost(&status);
                 }
                 Err(failure.into())
@@ -138,7 +140,7 @@ impl Shared {
     }
 }
 
-/// Whether to try again, and the pause that was asked for.
+/// Returns whether to retry, and the pause that the server asked for.
 fn judge(error: &Error, repeat: Repeat) -> (bool, Duration) {
     match error {
         Error::Connect { .. } => (true, Duration::ZERO),
@@ -148,12 +150,12 @@ fn judge(error: &Error, repeat: Repeat) -> (bool, Duration) {
     }
 }
 
-/// Whether the request may have taken effect although an error came.
+/// Whether the request may have taken effect despite the error.
 fn is_unknown(error: &Error) -> bool {
     matches!(error.refusal(), Some(ErrorReason::Unavailable | ErrorReason::Indeterminate))
 }
 
-/// The leader's address, where a refusal names it.
+/// The leader's address, if the error is a `NOT_LEADER` redirect.
 pub(crate) fn redirect(error: &Error) -> Option<String> {
     match error {
         Error::Refused(refused) if refused.reason == ErrorReason::NotLeader => {
@@ -163,7 +165,7 @@ pub(crate) fn redirect(error: &Error) -> Option<String> {
     }
 }
 
-/// Whether the connection, rather than a node, made this status.
+/// Whether this status came from the transport and not from a node.
 pub(crate) fn is_transport(status: &Status) -> bool {
     status.get_details_error_info().is_none_or(|info| info.domain != DOMAIN)
         && Failure::from_status(status).reason() == ErrorReason::Unavailable

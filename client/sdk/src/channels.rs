@@ -1,4 +1,4 @@
-//! Channels to nodes: one per address, bounded, dropped when a connection fails; and whom to ask next.
+//! The connection pool, with one channel per address, and the choice of the node to try next.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use crate::cluster_identity::{ClusterIdentity, Fingerprint};
 use crate::connector::Connector;
 use crate::node_channel::NodeChannel;
 
-/// Nodes whose channel or address is kept. Twice a region's bound, so that a replaced fleet fits.
+/// Maximum cached channels or addresses. Twice the node limit of a region, so that replacing every node fits.
 const ADDRESSES_MAX: usize = 128;
-/// How long a node that failed is passed over while others are left.
+/// How long a failed node is avoided while others are available.
 const SUSPECT_FOR: Duration = Duration::from_secs(2);
 
-/// The channels of one client, or of one reader: readers keep their own connections, so that a reader that
-/// falls behind can never hold back the acks of a producer. Clones share their connections.
+/// The connection pool of one client, reader or consumer. Readers and consumers have their own, so that a slow one
+/// cannot delay a producer's acks. Clones share the connections.
 #[derive(Clone)]
 pub(crate) struct Channels {
     connector: Arc<dyn Connector>,
@@ -58,7 +58,7 @@ impl Channels {
         &self.cluster
     }
 
-    /// The same nodes, but connections of its own.
+    /// Returns a pool with the same addresses and its own connections.
     pub(crate) fn separate(&self) -> Self {
         let state = self.state.lock();
         let (bootstrap, learned) = (state.bootstrap.clone(), state.learned.clone());
@@ -66,7 +66,7 @@ impl Channels {
         Self { state: Arc::new(Mutex::new(fresh)), ..self.clone() }
     }
 
-    /// A channel to `address`. Cancellation safe.
+    /// Returns a channel to `address`, connecting if necessary. Cancellation safe.
     pub(crate) async fn get(&self, address: &str) -> Result<NodeChannel, Error> {
         if let Some(channel) = self.state.lock().open.get(address) {
             return Ok(NodeChannel::new(channel.clone(), address, self));
@@ -74,13 +74,13 @@ impl Channels {
         let error = match tokio::time::timeout(self.attempt_timeout, self.connect(address)).await {
             Ok(Ok(channel)) => {
                 let mut state = self.state.lock();
-                state.make_room();
+                state.evict_if_full();
                 state.suspects.remove(address);
                 state.open.insert(address.to_string(), channel.clone());
                 return Ok(NodeChannel::new(channel, address, self));
             }
             Ok(Err(error)) => error,
-            Err(_) => unreachable(address, "no answer in time"),
+            Err(_) => unreachable(address, "the connection attempt timed out"),
         };
         self.suspect(address);
         Err(error)
@@ -97,8 +97,8 @@ impl Channels {
         Ok(channel)
     }
 
-    /// Makes sure that an advertised address leads to this client's cluster. A node that is too old to know about
-    /// cluster ids in requests would serve any client, so a lookup is the first request.
+    /// Checks that an advertised address leads to this client's cluster. A node that is too old to check cluster ids in
+    /// requests would serve any client, so a lookup is the first request.
     async fn verify(&self, address: &str, channel: Channel, fingerprint: Fingerprint) -> Result<(), Error> {
         let request = LookupTopicRequest { topic: fingerprint.topic.clone() };
         let answer = MetadataServiceClient::new(channel).lookup_topic(request).await;
@@ -121,7 +121,10 @@ impl Channels {
         if log.is_some_and(|log| *log == fingerprint.log.0) {
             return Ok(());
         }
-        let why = format!("it may belong to another cluster: it does not have this {}", fingerprint.topic);
+        let why = format!(
+            "it may belong to another cluster: it has no topic {} with the expected log id",
+            fingerprint.topic
+        );
         Err(unreachable(address, why))
     }
 
@@ -140,7 +143,7 @@ impl Channels {
         }
     }
 
-    /// The connection failed or hangs: make a new one next time, and ask others first for a while.
+    /// Drops the channel to a node that failed or hangs, and prefers other nodes for a while.
     pub(crate) fn suspect(&self, address: &str) {
         let mut state = self.state.lock();
         state.open.remove(address);
@@ -149,7 +152,7 @@ impl Channels {
         }
     }
 
-    /// Whether `address` failed lately, or led to another cluster.
+    /// Whether `address` recently failed or led to another cluster.
     pub(crate) fn is_suspect(&self, address: &str) -> bool {
         self.avoids(&self.state.lock(), address)
     }
@@ -159,7 +162,7 @@ impl Channels {
         failed || self.cluster.is_foreign(address)
     }
 
-    /// The client addresses of the region's nodes, as a node told them.
+    /// Records the client addresses of the region's nodes, as reported by a node.
     pub(crate) fn learn(&self, addresses: impl IntoIterator<Item = String>) {
         let mut state = self.state.lock();
         let learned: Vec<String> =
@@ -169,8 +172,8 @@ impl Channels {
         }
     }
 
-    /// Somebody to ask who did not fail lately, or, where all did, the next in turn.
-    pub(crate) fn anyone(&self) -> String {
+    /// Returns a node that has not failed recently or, if all have, the next one in rotation.
+    pub(crate) fn any_node(&self) -> String {
         let mut state = self.state.lock();
         let all = state.all();
         let Some(last) = all.len().checked_sub(1) else {
@@ -187,7 +190,7 @@ impl Channels {
         all[state.turn].clone()
     }
 
-    /// Somebody else to ask, who did not fail lately if there is one.
+    /// Returns a node other than `address`, preferring one that has not failed recently.
     pub(crate) fn other_than(&self, address: &str) -> Option<String> {
         let state = self.state.lock();
         let failed = |other: &&String| self.avoids(&state, other);
@@ -195,8 +198,8 @@ impl Channels {
         all.iter().filter(|other| *other != address).min_by_key(failed).cloned()
     }
 
-    /// Somebody else answered sooner: ask others first next time.
-    pub(crate) fn turn_from(&self, address: &str) {
+    /// Rotates past `address`, because another node answered sooner.
+    pub(crate) fn rotate_past(&self, address: &str) {
         let mut state = self.state.lock();
         let all = state.all();
         if all.get(state.turn % all.len().max(1)).is_some_and(|next| next == address) {
@@ -204,13 +207,13 @@ impl Channels {
         }
     }
 
-    /// Ask somebody else next time.
-    pub(crate) fn turn(&self) {
+    /// Rotates to the next node.
+    pub(crate) fn rotate(&self) {
         let mut state = self.state.lock();
         state.turn = state.turn.wrapping_add(1) % state.all().len().max(1);
     }
 
-    /// Everybody known, the bootstrap nodes first.
+    /// All known addresses, bootstrap nodes first.
     pub(crate) fn all(&self) -> Vec<String> {
         self.state.lock().all()
     }
@@ -222,8 +225,8 @@ impl State {
         self.bootstrap.iter().chain(learned).cloned().collect()
     }
 
-    /// At the bound one channel goes; whoever uses it keeps his clone.
-    fn make_room(&mut self) {
+    /// Evicts one channel if the pool is full. Existing clones of that channel keep working.
+    fn evict_if_full(&mut self) {
         if self.open.len() >= ADDRESSES_MAX {
             self.open.pop_first();
         }
@@ -234,7 +237,7 @@ fn unreachable(address: &str, why: impl Into<String>) -> Error {
     Error::Connect { addresses: vec![address.to_string()], why: why.into() }
 }
 
-/// The cause at the bottom: "connection refused" rather than "transport error".
+/// The root cause of an error: "connection refused" rather than "transport error".
 pub(crate) fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     let mut bottom = error;
     while let Some(source) = bottom.source() {

@@ -1,4 +1,4 @@
-//! The client: one per process is enough; clones share its connections.
+//! The client, from which producers, consumers, readers and admin calls are made.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::random::Random;
 use crate::reader::ReaderBuilder;
 use crate::{ClientConfig, Error, address};
 
-/// A connection to a cluster. Cheap to clone.
+/// A client of one cluster. It is cheap to clone and clones share connections, so one per process is enough.
 ///
 /// A client belongs to the first cluster that answers it. It avoids addresses that lead to another cluster, and fails
 /// with [`Reason::WrongCluster`](crate::Reason::WrongCluster) when no others are left, as after a reinstallation.
@@ -22,7 +22,7 @@ pub struct Client {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// What producers, readers and admin calls have in common.
+/// State shared by a client's producers, consumers, readers and admin calls.
 pub(crate) struct Shared {
     pub(crate) config: ClientConfig,
     pub(crate) channels: Channels,
@@ -31,12 +31,16 @@ pub(crate) struct Shared {
 }
 
 impl Client {
-    /// A client that connects when it is first used. Fails only on a malformed address.
+    /// Creates a client that connects on first use.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if the server list is empty or an address is malformed.
     pub fn new(config: ClientConfig) -> Result<Self, Error> {
         Self::of_cluster(config, None)
     }
 
-    /// A client of one node that shares nothing with `shared` but its settings and its cluster.
+    /// Creates a client of a single node, with the settings and cluster id of `shared` and nothing else in common.
     pub(crate) fn of_node(shared: &Shared, server: &str) -> Result<Self, Error> {
         let config = ClientConfig { servers: vec![server.to_string()], ..shared.config.clone() };
         Self::of_cluster(config, shared.channels.cluster().id())
@@ -45,7 +49,7 @@ impl Client {
     fn of_cluster(config: ClientConfig, cluster: Option<ClusterId>) -> Result<Self, Error> {
         let bootstrap = config.servers.iter().map(|s| address::parse(s)).collect::<Result<Vec<_>, _>>()?;
         if bootstrap.is_empty() {
-            return Err(Error::invalid("server", "name at least one node as host:port"));
+            return Err(Error::invalid("server", "at least one node is required, as host:port"));
         }
         let channels = Channels::new(bootstrap, config.connector.clone(), config.attempt_timeout, cluster);
         let random = Random::new(config.seed);
@@ -53,7 +57,11 @@ impl Client {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// A client that has reached one of its nodes: each is tried once, in turn.
+    /// Creates a client and connects to the first reachable server, trying each once in order.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Connect`] if no server is reachable, or an error of [`Client::new`].
     pub async fn connect(config: ClientConfig) -> Result<Self, Error> {
         let client = Self::new(config)?;
         let channels = &client.shared.channels;
@@ -68,28 +76,29 @@ impl Client {
         Err(Error::Connect { addresses: channels.all(), why })
     }
 
-    /// Changes and looks at the region's metadata.
+    /// Returns the administration API.
     pub fn admin(&self) -> Admin {
         Admin::new(self.shared.clone())
     }
 
-    /// A producer to set up and build.
+    /// Returns a builder for a producer that publishes to `topic`.
     pub fn producer(&self, topic: impl Into<String>) -> ProducerBuilder {
         ProducerBuilder::new(self.shared.clone(), topic.into())
     }
 
-    /// A reader to set up and open.
+    /// Returns a builder for a reader of `topic`.
     pub fn reader(&self, topic: impl Into<String>) -> ReaderBuilder {
         ReaderBuilder::new(self.shared.clone(), topic.into())
     }
 
-    /// A consumer of a subscription to set up and open. A topic whose name ends in `*` means every topic of its
-    /// namespace whose name begins so, also those that are created later.
+    /// Returns a builder for a consumer of a subscription on `topics`.
+    ///
+    /// A name that ends in `*` matches every topic of its namespace with that prefix, including topics created later.
     pub fn consumer<T: Into<String>>(&self, topics: impl IntoIterator<Item = T>) -> ConsumerBuilder {
         ConsumerBuilder::new(self.shared.clone(), topics.into_iter().map(Into::into).collect())
     }
 
-    /// Asks a node where the partitions of a topic live, and remembers the answer.
+    /// Fetches the leaders and replicas of a topic's partitions from a node, and caches them.
     pub async fn lookup(&self, topic: &str) -> Result<Arc<TopicRoute>, Error> {
         self.shared.lookup(topic).await
     }
@@ -99,7 +108,7 @@ impl Client {
         self.shared.channels.cluster().id()
     }
 
-    /// The bound for one call over all its attempts.
+    /// The configuration that this client was created with.
     pub fn config(&self) -> &ClientConfig {
         &self.shared.config
     }

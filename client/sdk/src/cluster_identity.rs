@@ -1,4 +1,4 @@
-//! Which cluster a client belongs to, and which addresses lead to another one.
+//! Tracks which cluster a client belongs to, and which addresses lead to another one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 /// How long an address that led to another cluster is avoided.
 const FOREIGN_FOR: Duration = Duration::from_secs(30);
-/// Addresses of other clusters that are remembered.
+/// Maximum remembered addresses of other clusters.
 const FOREIGN_ADDRESSES_MAX: usize = 128;
 
 /// A topic and the log id of its first partition, which no other cluster has. It identifies the cluster where a node
@@ -20,7 +20,7 @@ pub(crate) struct Fingerprint {
     pub(crate) log: LogId,
 }
 
-/// Shared by all connections of one client. The first response that names a cluster sets the id for good.
+/// Shared by all connections of one client. The first response that names a cluster sets the id permanently.
 #[derive(Default)]
 pub(crate) struct ClusterIdentity {
     state: Mutex<State>,
@@ -67,7 +67,7 @@ impl ClusterIdentity {
         Err(own)
     }
 
-    /// Whether `address` answered for another cluster lately.
+    /// Whether `address` recently answered for another cluster.
     pub(crate) fn is_foreign(&self, address: &str) -> bool {
         self.state.lock().foreign.get(address).is_some_and(|since| since.elapsed() < FOREIGN_FOR)
     }

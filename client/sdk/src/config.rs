@@ -1,4 +1,4 @@
-//! What a client is told once.
+//! Client configuration.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,25 +8,27 @@ use meridian_model::{Clock, UnixMs};
 
 use crate::connector::{Connector, TcpConnector};
 
-/// How a client finds the cluster and how patient it is.
+/// The bootstrap addresses, timeouts and transport of a [`Client`](crate::Client).
 #[derive(Clone)]
 pub struct ClientConfig {
-    /// Nodes to begin with, `host:port` with or without `http://`. Any one that answers is enough.
+    /// Bootstrap nodes as `host:port`, optionally prefixed with `http://`. One reachable node is enough.
     pub servers: Vec<String>,
-    /// How long one call may take over all its attempts. Default 30 s.
+    /// The timeout of one call, across all its retries. Default: 30 s.
     pub operation_timeout: Duration,
-    /// How long a node may leave one attempt, or one batch, unanswered before it counts as gone. Default 5 s.
+    /// How long a node may leave one attempt or batch unanswered before the client tries elsewhere. Default: 5 s.
     pub attempt_timeout: Duration,
-    /// Seed of everything random (request ids, jitter, sticky partitions). `None`: the operating system's.
+    /// The seed for request ids, jitter and the choice of partitions for keyless messages. Default: `None`, which takes
+    /// a seed from the operating system.
     pub seed: Option<u64>,
-    /// Makes channels. Default: TCP.
+    /// Opens connections to nodes. Default: plaintext TCP.
     pub connector: Arc<dyn Connector>,
-    /// The wall clock: for the informative publish time of a batch, and for times that are said as a while from now.
+    /// The wall clock, used for the informational publish time of a batch and to resolve relative times such as delays.
+    /// Default: [`SystemClock`].
     pub clock: Arc<dyn Clock>,
 }
 
 impl ClientConfig {
-    /// The defaults, with these nodes to begin with.
+    /// Creates a default configuration with these bootstrap nodes.
     pub fn new<S: Into<String>>(servers: impl IntoIterator<Item = S>) -> Self {
         Self {
             servers: servers.into_iter().map(Into::into).collect(),
@@ -38,36 +40,36 @@ impl ClientConfig {
         }
     }
 
-    /// Another bound for one call over all its attempts.
+    /// Sets the timeout of one call, across all its retries.
     pub fn with_operation_timeout(mut self, timeout: Duration) -> Self {
         self.operation_timeout = timeout;
         self
     }
 
-    /// Another bound for one attempt.
+    /// Sets the timeout of one attempt.
     pub fn with_attempt_timeout(mut self, timeout: Duration) -> Self {
         self.attempt_timeout = timeout;
         self
     }
 
-    /// The same randomness in every run.
+    /// Sets the random seed, to make runs repeatable in tests.
     pub fn with_seed(mut self, seed: u64) -> Self {
         self.seed = Some(seed);
         self
     }
 
-    /// Another network.
+    /// Replaces the connector, for example with a simulated network.
     pub fn with_connector(mut self, connector: impl Connector) -> Self {
         self.connector = Arc::new(connector);
         self
     }
 
-    /// Connections over TLS. Replaces the connector; addresses stay `host:port`.
+    /// Connects over TLS. This replaces the connector; addresses are still written as `host:port`.
     pub fn with_tls(self, tls: crate::ClientTls) -> Self {
         self.with_connector(tls)
     }
 
-    /// Another wall clock.
+    /// Replaces the wall clock.
     pub fn with_clock(mut self, clock: impl Clock) -> Self {
         self.clock = Arc::new(clock);
         self

@@ -1,4 +1,4 @@
-//! The seam to the network: who makes a channel to a node.
+//! The `Connector` trait, which opens channels to nodes, and its TCP implementation.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -10,20 +10,20 @@ use tonic::transport::{Channel, Endpoint};
 
 const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
-/// Fewer and larger frames take less work than HTTP/2's 16 KiB.
+/// Fewer, larger frames cost less CPU than HTTP/2's default of 16 KiB.
 const FRAME_BYTES_MAX: u32 = 256 * 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
-/// Why no channel could be made. Clonable, because several operations may wait for one connection.
+/// Why a connection failed. It can be cloned because several operations may wait for the same connection.
 pub type ConnectError = Arc<dyn std::error::Error + Send + Sync>;
 
-/// Makes channels. The default is [`TcpConnector`]; a simulator brings its own, and so does a test.
+/// Opens gRPC channels to nodes. The default is [`TcpConnector`]; tests and simulators can supply their own.
 ///
 /// A closure `Fn(String) -> impl Future<Output = Result<Channel, ConnectError>>` is a connector.
 pub trait Connector: Send + Sync + 'static {
-    /// A connected channel to `address` (`host:port`, without scheme). Must end by itself within seconds
-    /// when the node cannot be reached. May be dropped at any point.
+    /// Connects to `address` (`host:port`, without a scheme). The future must fail within seconds if the node is
+    /// unreachable, and may be dropped at any point.
     fn connect(&self, address: String) -> BoxFuture<'static, Result<Channel, ConnectError>>;
 }
 
@@ -37,7 +37,7 @@ where
     }
 }
 
-/// TCP by way of tonic's own connector.
+/// Connects over plaintext TCP, using tonic's connector.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TcpConnector;
 
@@ -51,8 +51,10 @@ impl Connector for TcpConnector {
     }
 }
 
-/// The endpoint as [`TcpConnector`] sets it up (keepalive 5 s, connect timeout 3 s, windows of 4 MiB a stream
-/// and 16 MiB a connection, frames of 256 KiB), for connectors that only replace the socket.
+/// Returns the endpoint that [`TcpConnector`] uses, for connectors that only replace the socket.
+///
+/// It has a keepalive of 5 s, a connect timeout of 3 s, flow-control windows of 4 MiB per stream and 16 MiB per
+/// connection, and frames of up to 256 KiB.
 pub fn default_endpoint(address: &str) -> Result<Endpoint, ConnectError> {
     let endpoint =
         Endpoint::from_shared(format!("http://{address}")).map_err(|e| Arc::new(e) as ConnectError)?;

@@ -1,5 +1,16 @@
-//! The Rust client of Meridian: publish exactly once per log, read without gap or repeat, consume until acked,
-//! administer.
+//! The Rust client for Meridian, a message cluster for streams and queues that replicates between regions.
+//!
+//! The SDK is asynchronous and runs on Tokio. Add it as a path or Git dependency on the Meridian repository:
+//!
+//! ```toml
+//! [dependencies]
+//! meridian-sdk = { path = "../meridian/client/sdk" } # or { git = "URL of the repository" }
+//! tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+//! ```
+//!
+//! # Example
+//!
+//! Start a local cluster with `meridian dev` and create the topic with `meridian topic create flights`. Then:
 //!
 //! ```no_run
 //! # async fn demo() -> Result<(), meridian_sdk::Error> {
@@ -20,8 +31,33 @@
 //! # }
 //! ```
 //!
-//! All time is [`tokio::time`], all connections come from a [`Connector`], all randomness from
-//! [`ClientConfig::seed`]: a simulation can own the three of them.
+//! # Overview
+//!
+//! Everything starts from a [`Client`].
+//!
+//! | To | Use | Guarantee |
+//! |---|---|---|
+//! | Publish | [`Producer`] | Each message is stored once despite retries, in order per key. |
+//! | Read a topic as a log | [`Reader`] | Offset order per partition, without repeats or silent gaps. |
+//! | Consume a subscription | [`Consumer`] | Each message is delivered at least once, until it is settled. |
+//! | Administer the cluster | [`Admin`] | Retries do not apply a change twice. |
+//! | Fail over between regions | [`regional::RegionalClient`] | Publishes are duplicated only if you opt in. |
+//!
+//! # Errors
+//!
+//! The client follows leader changes and retries transient failures by itself. Other failures are reported as an
+//! [`Error`]. After [`Error::Indeterminate`] the operation may have taken effect, so check before repeating it.
+//! Upper-case names in this documentation, such as `NOT_FOUND`, are values of [`Error::reason`].
+//!
+//! # TLS
+//!
+//! Connections are plaintext by default. For TLS 1.3, with or without a client certificate, pass a [`ClientTls`] to
+//! [`ClientConfig::with_tls`].
+//!
+//! # Simulation
+//!
+//! Timers use [`tokio::time`], connections come from a [`Connector`], and randomness comes from [`ClientConfig::seed`],
+//! so a deterministic simulation can control all three.
 #![forbid(unsafe_code)]
 
 mod address;

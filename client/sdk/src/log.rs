@@ -1,4 +1,4 @@
-//! Where a partition's log begins and ends.
+//! Queries the start and end of a partition's log.
 
 use futures::FutureExt;
 use meridian_model::{LogId, NodeId, Offset};
@@ -11,28 +11,29 @@ use crate::{Client, Error};
 /// The bounds of one partition's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogInfo {
-    /// The oldest offset kept.
+    /// The oldest retained offset.
     pub start: Offset,
     /// The offset that the next message will get.
     pub end: Offset,
-    /// The identity of this history.
+    /// The log id. It changes if the topic is recreated or the partition undergoes unsafe recovery.
     pub log: LogId,
-    /// The head of the hash chain at `end`: 32 bytes. Equal in all replicas at the same end.
+    /// The 32-byte head of the hash chain at `end`. Replicas with the same `end` have the same head.
     pub chain_head: Vec<u8>,
-    /// The last Raft index that is applied where this was read.
+    /// The last Raft index applied by the replica that answered.
     pub applied_index: u64,
-    /// Bytes of stored batches between start and end.
+    /// The bytes of the stored batches between `start` and `end`.
     pub bytes: u64,
 }
 
 impl Client {
-    /// The bounds of a partition as its leader has them. `linearizable`: confirmed by a quorum, so that nothing
-    /// acked before this call is missing.
+    /// Returns the bounds of a partition's log from its leader.
+    ///
+    /// With `linearizable`, a quorum confirms the answer, so it includes every message acked before this call.
     pub async fn get_log(&self, topic: &str, partition: u32, linearizable: bool) -> Result<LogInfo, Error> {
         self.log_of(GetLogRequest { topic: topic.into(), partition, linearizable, replica_node: None }).await
     }
 
-    /// The bounds of a partition as the copy on `node` has applied it.
+    /// Returns the bounds of a partition's log as applied by the replica on `node`.
     pub async fn get_log_of_replica(
         &self,
         topic: &str,
@@ -43,12 +44,13 @@ impl Client {
         self.log_of(GetLogRequest { topic: topic.into(), partition, linearizable: false, replica_node }).await
     }
 
-    /// The offset that the next message of the partition will get; see [`Client::get_log`].
+    /// Returns the offset that the partition's next message will get. See [`Client::get_log`].
     pub async fn end_offset(&self, topic: &str, partition: u32, linearizable: bool) -> Result<Offset, Error> {
         self.get_log(topic, partition, linearizable).await.map(|log| log.end)
     }
 
     pub(crate) async fn log_of(&self, request: GetLogRequest) -> Result<LogInfo, Error> {
+        let what = format!("get the log of {} partition {}", request.topic, request.partition);
         let shared = &self.shared;
         let route = shared.route(&request.topic).await?;
         let first = match request.replica_node {
@@ -57,7 +59,7 @@ impl Client {
         };
         let first = first.filter(|address| !shared.channels.is_suspect(address));
         let response = shared
-            .call_as(shared.usual("get log", first), |channel| {
+            .call_as(shared.usual(&what, first), |channel| {
                 let request = request.clone();
                 async move { ReadServiceClient::new(channel).get_log(request).await }.boxed()
             })

@@ -1,4 +1,4 @@
-//! Where partitions live, cached: asked once, corrected by every redirect, asked again after failures.
+//! The cache of topic routes, which is corrected by redirects and refreshed after failures.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,48 +15,48 @@ use crate::Error;
 use crate::client::Shared;
 use crate::cluster_identity::Fingerprint;
 
-/// Topics whose route is kept.
+/// Maximum cached topic routes.
 const TOPICS_CACHED_MAX: usize = 1_024;
-/// A node that takes longer to answer is not waited for alone: all partitions wait for this answer, and a node that is
-/// cut off says nothing for long.
+/// A lookup that takes longer is also sent to a second node. Every partition waits for the answer, and a node behind a
+/// network partition stays silent for a long time.
 const HEDGE_AFTER: Duration = Duration::from_millis(300);
-/// An answer of this age need not be asked for again.
+/// A route younger than this is not fetched again.
 const FRESH_FOR: Duration = Duration::from_millis(20);
 
-/// A topic as a client sees it: its partitions and how to reach the nodes.
+/// The routing metadata of a topic: its partitions and the addresses of the nodes.
 #[derive(Clone, Debug)]
 pub struct TopicRoute {
     /// The full resource name.
     pub topic: String,
-    /// In order of the partition number.
+    /// The partitions, ordered by number.
     pub partitions: Vec<PartitionRoute>,
-    /// `host:port` of each node of the region.
+    /// The `host:port` of each node in the region.
     pub nodes: BTreeMap<NodeId, String>,
-    /// The zone of each node, where it has one.
+    /// The zone of each node that has one.
     pub zones: BTreeMap<NodeId, String>,
     fetched: Instant,
 }
 
-/// One partition: who leads it and who holds a copy.
+/// The leader and replicas of one partition.
 #[derive(Clone, Debug)]
 pub struct PartitionRoute {
-    /// The identity of its history.
+    /// The log id. It changes if the topic is recreated or the partition undergoes unsafe recovery.
     pub log: LogId,
-    /// The node believed to lead. `None`: nobody at the moment.
+    /// The last known leader, if there is one.
     pub leader: Option<NodeId>,
-    /// The nodes that hold a copy.
+    /// The nodes that hold a replica.
     pub replicas: Vec<NodeId>,
 }
 
 impl TopicRoute {
-    /// The address of the node believed to lead a partition.
+    /// Returns the address of a partition's last known leader.
     pub fn leader_address(&self, partition: u32) -> Option<&str> {
         let leader = self.partitions.get(partition as usize)?.leader?;
         self.nodes.get(&leader).map(String::as_str)
     }
 
-    /// A node of this zone that holds a copy of a partition, and its address; of several the first that passes.
-    pub(crate) fn copy_in(
+    /// Returns the first node in `zone` that holds a replica of the partition and whose address `passes`.
+    pub(crate) fn replica_in(
         &self,
         zone: &str,
         partition: u32,
@@ -68,7 +68,7 @@ impl TopicRoute {
         near.find(|(_, address)| passes(address))
     }
 
-    /// How many partitions the topic has.
+    /// Returns the number of partitions.
     pub fn partition_count(&self) -> u32 {
         self.partitions.len() as u32
     }
@@ -80,7 +80,7 @@ impl TopicRoute {
     fn from_wire(response: LookupTopicResponse) -> Result<Self, Error> {
         let partitions = response.partitions.into_iter().enumerate().map(|(number, location)| {
             if location.partition as usize != number {
-                return Err(Error::nonsense("the partitions of a lookup are not in order"));
+                return Err(Error::internal("a topic lookup returned partitions out of order"));
             }
             Ok(PartitionRoute {
                 log: log_id(&location.log_id)?,
@@ -100,11 +100,11 @@ impl TopicRoute {
     }
 }
 
-/// The routes known so far.
+/// The cached routes, by topic.
 #[derive(Debug, Default)]
 pub(crate) struct Metadata {
     topics: Mutex<BTreeMap<String, Arc<TopicRoute>>>,
-    /// Held while one of many partitions asks for all of them.
+    /// Held during a refresh, so that the partitions of a topic share one lookup.
     asking: tokio::sync::Mutex<()>,
 }
 
@@ -117,7 +117,7 @@ impl Metadata {
         self.topics.lock().remove(topic);
     }
 
-    /// A node said who leads.
+    /// Updates a partition's leader from a redirect.
     pub(crate) fn correct(&self, topic: &str, partition: u32, node: Option<NodeId>, address: Option<&str>) {
         let mut topics = self.topics.lock();
         let Some(route) = topics.get_mut(topic).map(Arc::make_mut) else {
@@ -141,7 +141,7 @@ impl Metadata {
 }
 
 impl Shared {
-    /// The cached route, or a fresh one.
+    /// Returns the cached route, or looks it up.
     pub(crate) async fn route(&self, topic: &str) -> Result<Arc<TopicRoute>, Error> {
         match self.metadata.cached(topic) {
             Some(route) => Ok(route),
@@ -149,7 +149,7 @@ impl Shared {
         }
     }
 
-    /// Asks a node, unless somebody else has just done so.
+    /// Refreshes the route, unless another task has just done so.
     pub(crate) async fn lookup_again(&self, topic: &str) -> Result<Arc<TopicRoute>, Error> {
         let _alone = self.metadata.asking.lock().await;
         match self.metadata.cached(topic).filter(|route| route.age() < FRESH_FOR) {
@@ -158,9 +158,9 @@ impl Shared {
         }
     }
 
-    /// Asks a node, and another one where the first takes its time, and remembers.
+    /// Fetches and caches the route, hedging to a second node if the first is slow.
     pub(crate) async fn lookup(&self, topic: &str) -> Result<Arc<TopicRoute>, Error> {
-        let first = self.channels.anyone();
+        let first = self.channels.any_node();
         let hedge = async {
             tokio::time::sleep(HEDGE_AFTER).await;
             match self.channels.other_than(&first) {
@@ -172,13 +172,13 @@ impl Shared {
             biased;
             response = self.ask(topic, first.clone()) => response?,
             Ok(response) = hedge => {
-                self.channels.turn_from(&first);
+                self.channels.rotate_past(&first);
                 response
             }
         };
         let route = Arc::new(TopicRoute::from_wire(response)?);
         let Some(first) = route.partitions.first() else {
-            return Err(Error::nonsense("a lookup returned a topic without partitions"));
+            return Err(Error::internal(format!("the lookup of topic {topic} returned no partitions")));
         };
         self.channels.cluster().set_fingerprint(Fingerprint { topic: route.topic.clone(), log: first.log });
         self.channels.learn(route.nodes.values().cloned());
@@ -187,8 +187,9 @@ impl Shared {
     }
 
     async fn ask(&self, topic: &str, first: String) -> Result<LookupTopicResponse, Error> {
+        let what = format!("look up topic {topic}");
         let request = LookupTopicRequest { topic: topic.to_string() };
-        let asked = self.call_as(self.usual("look up topic", Some(first)), |channel| {
+        let asked = self.call_as(self.usual(&what, Some(first)), |channel| {
             let request = request.clone();
             async move { MetadataServiceClient::new(channel).lookup_topic(request).await }.boxed()
         });
@@ -196,8 +197,9 @@ impl Shared {
     }
 }
 
-/// A log id from its 16 bytes.
+/// Parses a log id from its 16 bytes.
 pub(crate) fn log_id(bytes: &[u8]) -> Result<LogId, Error> {
-    let array: [u8; 16] = bytes.try_into().map_err(|_| Error::nonsense("a log id is not 16 bytes long"))?;
+    let array: [u8; 16] =
+        bytes.try_into().map_err(|_| Error::internal("a node sent an id that is not 16 bytes long"))?;
     Ok(LogId(array))
 }

@@ -1,4 +1,4 @@
-//! One publish in one call, for simple use.
+//! Publishes messages in a single call, without a producer.
 
 use futures::FutureExt;
 use meridian_model::{Message, MessageId, Offset, Times, UnixMs, hash, limits};
@@ -11,37 +11,44 @@ use crate::call::{Call, Repeat};
 use crate::metadata::log_id;
 use crate::{Client, Error};
 
-/// Where the messages of one [`Client::publish_once`] are stored.
+/// Where [`Client::publish_once`] stored its messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PublishedOnce {
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// The id of the first message; the others follow densely.
+    /// The id of the first message. The others follow at consecutive offsets.
     pub first: MessageId,
-    /// How many messages.
+    /// The number of messages.
     pub count: u32,
 }
 
 impl Client {
-    /// Publishes messages without a producer's identity, all to one partition: the given one, or that of the
-    /// first message's key. Nothing detects a repetition, so after an unknown outcome this does not try again
-    /// but ends as [`Error::Indeterminate`]. For exactly once, and for speed, use a producer.
+    /// Publishes messages to one partition without a producer identity. The partition is `partition` if given, or else
+    /// is chosen by the first message's key.
+    ///
+    /// The cluster cannot deduplicate such a call, so it is not retried after an unknown outcome and fails with
+    /// [`Error::Indeterminate`]. Use a [`Producer`](crate::Producer) for deduplicated retries and for throughput.
     pub async fn publish_once(
         &self,
         topic: &str,
         partition: Option<u32>,
         messages: Vec<Message>,
     ) -> Result<PublishedOnce, Error> {
-        let first = messages.first().ok_or_else(|| Error::invalid("messages", "there are none"))?;
+        let what = format!("publish to {topic}");
+        let first =
+            messages.first().ok_or_else(|| Error::invalid("messages", "at least one message is required"))?;
         if messages.len() > limits::BATCH_MESSAGES_MAX as usize {
-            return Err(Error::invalid("messages", format!("the most is {}", limits::BATCH_MESSAGES_MAX)));
+            return Err(Error::invalid(
+                "messages",
+                format!("at most {} are allowed in one call", limits::BATCH_MESSAGES_MAX),
+            ));
         }
         for message in &messages {
             message.check().map_err(|error| Error::invalid("messages", error))?;
             if (message.deliver, message.expire) != (first.deliver, first.expire) {
                 return Err(Error::invalid(
                     "messages",
-                    "one call delivers all of its messages at the same time",
+                    "all messages of one call must have the same delivery and expiry times",
                 ));
             }
         }
@@ -63,13 +70,13 @@ impl Client {
             accept_redirect: false,
         };
         let first = leader.filter(|address| !self.shared.channels.is_suspect(address));
-        let call = Call { repeat: Repeat::Unsafe, ..self.shared.usual("publish", first) };
+        let call = Call { repeat: Repeat::Unsafe, ..self.shared.usual(&what, first) };
         let response = self.shared.call_as(call, |channel| {
             let request = request.clone();
             async move { PublishServiceClient::new(channel).publish(request).await }.boxed()
         });
         let ack =
-            response.await?.ack.ok_or_else(|| Error::nonsense("a publish was answered without an ack"))?;
+            response.await?.ack.ok_or_else(|| Error::internal(format!("{what}: the response has no ack")))?;
         let first = MessageId { log: log_id(&ack.log_id)?, offset: Offset(ack.base_offset) };
         Ok(PublishedOnce { partition: ack.partition, first, count: ack.count })
     }

@@ -1,4 +1,4 @@
-//! Looking at what a subscription has before it, without taking part.
+//! Peeks at a subscription's backlog without consuming it.
 
 use meridian_model::topology::DeliveryPolicy;
 use meridian_model::{Offset, Times, UnixMs};
@@ -7,21 +7,21 @@ use meridian_proto::v1::{ErrorReason, Failure};
 use crate::admin::Standing;
 use crate::{Client, Error, Item, Record, Start};
 
-/// Messages that are read for one look. Where so many are passed over, what follows is not looked at.
+/// Maximum messages read by one peek, including those that are filtered out.
 const READ_MAX: u64 = 20_000;
 
-/// What comes next in a partition.
+/// The result of [`Client::peek`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peeked {
-    /// In order of offsets: messages that are not settled, have not expired, and are not delayed.
+    /// Messages that are unsettled, unexpired and not delayed, in offset order.
     pub records: Vec<Record>,
-    /// There are others that were not looked at: behind these, where fewer came than were asked for, or before them, where
-    /// messages stand that retention has carried up the log because the subscription waits for them.
+    /// Whether the backlog has messages that were not examined. They either follow `records`, which is then shorter
+    /// than requested, or precede it, because retention relocated messages that the subscription still needs.
     pub is_cut: bool,
 }
 
-/// A look at one partition.
-struct Look<'a> {
+/// The state of a peek at one partition.
+struct Peek<'a> {
     topic: &'a str,
     partition: u32,
     delivery: DeliveryPolicy,
@@ -32,11 +32,13 @@ struct Look<'a> {
 }
 
 impl Client {
-    /// The next messages of a subscription in a partition, at most so many. Nothing is taken: they may be in the hands of
-    /// consumers, and are delivered as if nobody had looked. Delayed messages are not among them.
+    /// Returns up to `messages` of a subscription's next messages in one partition, without affecting their delivery.
+    /// Messages that consumers hold are included, and delayed messages are not. Cancellation safe.
     ///
-    /// Errors: `NOT_FOUND` for an unknown topic or subscription, [`Error::Invalid`] for an unknown partition,
-    /// `UNAVAILABLE` where that has no leader, or does not know the subscription yet. Cancellation safe.
+    /// # Errors
+    ///
+    /// `NOT_FOUND` for an unknown topic or subscription, [`Error::Invalid`] for an unknown partition, and `UNAVAILABLE`
+    /// if the partition has no leader or does not have the subscription yet.
     pub async fn peek(
         &self,
         topic: &str,
@@ -47,19 +49,24 @@ impl Client {
         let found = self.admin().get_subscription(topic, subscription).await?;
         let delivery = self.admin().get_topic(topic).await?.delivery_in_force;
         let found = found.partitions.into_iter().find(|found| found.partition == partition);
-        let found = found.ok_or_else(|| Error::invalid("partition", format!("there is no {partition}")))?;
-        let standing = found.standing.map_err(unavailable)?;
-        let standing =
-            standing.ok_or_else(|| unavailable("the partition does not know the subscription yet"))?;
+        let found = found.ok_or_else(|| {
+            Error::invalid("partition", format!("topic {topic} has no partition {partition}"))
+        })?;
+        let status = found.standing.map_err(unavailable)?;
+        let status = status.ok_or_else(|| {
+            unavailable(format!(
+                "{topic} partition {partition} does not have subscription {subscription} yet"
+            ))
+        })?;
         let (now, read_left, records) = (self.config().clock.now(), READ_MAX, Vec::new());
-        let mut look = Look { topic, partition, delivery, now, messages, read_left, records };
-        for (from, to) in gaps(&standing) {
-            look.read(self, from, to).await?;
+        let mut peek = Peek { topic, partition, delivery, now, messages, read_left, records };
+        for (from, to) in gaps(&status) {
+            peek.read(self, from, to).await?;
         }
-        let told = standing.settled.len() as u64 == standing.settled_ranges;
-        let is_short = look.records.len() < messages && (!told || look.read_left == 0);
-        let is_cut = is_short || has_carried(&standing);
-        Ok(Peeked { records: look.records, is_cut })
+        let is_listed = status.settled.len() as u64 == status.settled_ranges;
+        let is_short = peek.records.len() < messages && (!is_listed || peek.read_left == 0);
+        let is_cut = is_short || has_relocated(&status);
+        Ok(Peeked { records: peek.records, is_cut })
     }
 }
 
@@ -67,37 +74,37 @@ fn unavailable(why: impl Into<String>) -> Error {
     Failure::new(ErrorReason::Unavailable, why).into()
 }
 
-/// What is not settled, as far as is told what is.
-fn gaps(standing: &Standing) -> Vec<(Offset, Offset)> {
-    let mut gaps = Vec::with_capacity(standing.settled.len() + 1);
-    let mut from = standing.floor;
-    for (settled, to) in &standing.settled {
+/// The unsettled ranges, as far as the leader listed the settled ones.
+fn gaps(status: &Standing) -> Vec<(Offset, Offset)> {
+    let mut gaps = Vec::with_capacity(status.settled.len() + 1);
+    let mut from = status.floor;
+    for (settled, to) in &status.settled {
         gaps.push((from, *settled));
         from = *to;
     }
-    if standing.settled.len() as u64 == standing.settled_ranges {
-        gaps.push((from, standing.log_end));
+    if status.settled.len() as u64 == status.settled_ranges {
+        gaps.push((from, status.log_end));
     }
     gaps.retain(|(from, to)| from < to);
     gaps
 }
 
-/// Whether something is to be settled below the log's start. Nobody reads there but whoever delivers it.
-fn has_carried(standing: &Standing) -> bool {
-    gaps(standing).first().is_some_and(|(from, _)| *from < standing.log_start)
+/// Whether unsettled messages lie below the log start. They were relocated, and only the dispatcher can read them.
+fn has_relocated(status: &Standing) -> bool {
+    gaps(status).first().is_some_and(|(from, _)| *from < status.log_start)
 }
 
-impl Look<'_> {
+impl Peek<'_> {
     async fn read(&mut self, client: &Client, from: Offset, to: Offset) -> Result<(), Error> {
-        if self.is_over() {
+        if self.is_done() {
             return Ok(());
         }
         let reader = client.reader(self.topic).partition(self.partition);
         let reader = reader.start(Start::Offset(from)).limit(self.read_left.min(to.0 - from.0));
         let mut reader = reader.open().await?;
-        while !self.is_over() {
+        while !self.is_done() {
             match reader.next().await.transpose()? {
-                Some(Item::Record(record)) if record.offset < to => self.look_at(record),
+                Some(Item::Record(record)) if record.offset < to => self.examine(record),
                 Some(Item::Skipped { .. }) => {}
                 Some(Item::Record(_)) | None => break,
             }
@@ -105,14 +112,14 @@ impl Look<'_> {
         Ok(())
     }
 
-    fn is_over(&self) -> bool {
+    fn is_done(&self) -> bool {
         self.records.len() == self.messages || self.read_left == 0
     }
 
-    fn look_at(&mut self, record: Record) {
+    fn examine(&mut self, record: Record) {
         self.read_left -= 1;
-        let said = Times { deliver_at: record.deliver_at, expire_at: record.expire_at };
-        let expire_at = self.delivery.expire_at(said, record.appended_at);
+        let times = Times { deliver_at: record.deliver_at, expire_at: record.expire_at };
+        let expire_at = self.delivery.expire_at(times, record.appended_at);
         let expired = expire_at > UnixMs(0) && expire_at < self.now;
         if !expired && record.deliver_at <= record.appended_at {
             self.records.push(record);

@@ -1,4 +1,4 @@
-//! Waiting for other regions: until what was published here is there, and until what was seen there is here.
+//! Waits for geo-replication: until other regions have a message, or until this region has reached a causal token.
 
 use std::time::Duration;
 
@@ -11,52 +11,53 @@ use tokio::time::Instant;
 use crate::call::Call;
 use crate::{Client, Error, Receipt};
 
-/// How long one call waits; after that it is asked again.
+/// The longest wait of one request. Longer waits repeat the request.
 const WAIT: Duration = Duration::from_secs(5);
-/// Between two questions that were answered at once.
+/// The pause between two requests, in case they return immediately.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// In how many other regions a message is to be.
+/// How many other regions must have a message for [`Client::await_regions`] to be satisfied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// In so many, whichever they are.
+    /// At least this many other regions.
     Any(u32),
-    /// In each one that the message is for.
+    /// Every region that the message is destined for.
     All,
 }
 
-/// Where a message is.
+/// The result of [`Client::await_regions`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reached {
-    /// Whether as many regions have it as were asked for.
+    /// Whether the requested [`Reach`] was met.
     pub enough: bool,
-    /// Other regions that have stored it.
+    /// The other regions that have stored the message.
     pub regions: Vec<String>,
-    /// Those that it is for and that have not said so yet.
+    /// The destination regions that have not confirmed the message yet.
     pub missing: Vec<String>,
 }
 
-/// What a topic held at a moment, of every region. Small enough to travel beside a request from one application to
-/// another, whatever region that is in.
+/// A snapshot of how much of each region's log a topic held. It is small enough to pass along with a request to another
+/// application, in any region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CausalToken(Bytes);
 
 impl CausalToken {
-    /// As it was given by [`CausalToken::bytes`].
+    /// Restores a token from the output of [`CausalToken::bytes`].
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Self {
         Self(bytes.into())
     }
 
-    /// To be given to somebody else.
+    /// Returns the token's serialized form.
     pub fn bytes(&self) -> &Bytes {
         &self.0
     }
 }
 
 impl Client {
-    /// Waits until other regions have stored a message that was published through this one, or the time is over: then
-    /// the answer says what was reached. The message is safe in its own region either way. Cancel safe, and may be
-    /// called again, also for a message that was a duplicate.
+    /// Waits until other regions have stored a message that was published in this region, or until `within` has passed.
+    /// On timeout the result lists the regions reached so far; the message is durable in its own region either way.
+    ///
+    /// Cancellation safe. The call can be repeated, and also works with the receipt of a duplicate.
     pub async fn await_regions(
         &self,
         topic: &str,
@@ -64,6 +65,7 @@ impl Client {
         reach: Reach,
         within: Duration,
     ) -> Result<Reached, Error> {
+        let what = format!("wait for other regions to store {topic} partition {}", receipt.partition);
         let until = Instant::now() + within;
         let regions_min = match reach {
             Reach::Any(0) => return Ok(Reached { enough: true, ..Reached::default() }),
@@ -75,7 +77,7 @@ impl Client {
             let wait_ms_max = left(until).as_millis() as u64;
             let request =
                 AwaitRegionsRequest { topic: topic.into(), partition, offset, regions_min, wait_ms_max };
-            let answer = self.shared.call_as(self.waiting("wait for other regions", until), |channel| {
+            let answer = self.shared.call_as(self.waiting(&what, until), |channel| {
                 let request = request.clone();
                 async move { RegionsServiceClient::new(channel).await_regions(request).await }.boxed()
             });
@@ -88,27 +90,30 @@ impl Client {
         }
     }
 
-    /// What a topic holds now, confirmed by a quorum: everything that was acked in this region, and what has come from
-    /// others. Whoever gets the token and waits for it, in whatever region, reads all of that.
+    /// Returns a token that covers everything the topic holds now, confirmed by a quorum: all messages acked in this
+    /// region and all that have arrived from others. A reader in any region that waits for the token sees all of them.
     pub async fn causal_token(&self, topic: &str) -> Result<CausalToken, Error> {
+        let what = format!("get a causal token for {topic}");
         let request = GetCausalTokenRequest { topic: topic.into(), partition: None };
-        let answer = self.shared.call("get a causal token", |channel| {
+        let answer = self.shared.call(&what, |channel| {
             let request = request.clone();
             async move { RegionsServiceClient::new(channel).get_causal_token(request).await }.boxed()
         });
         Ok(CausalToken(answer.await?.token))
     }
 
-    /// Waits until this region has everything that a token stands for. `false`: the time is over.
+    /// Waits until this region has every message that `token` covers. Returns `false` if `within` passes first.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the reason `REGION_NOT_REPLICATED` where some of it never comes here.
+    ///
+    /// [`Error::Refused`] with the reason `REGION_NOT_REPLICATED` if some of them are never replicated to this region.
     pub async fn await_causal_token(
         &self,
         topic: &str,
         token: &CausalToken,
         within: Duration,
     ) -> Result<bool, Error> {
+        let what = format!("wait for a causal token of {topic}");
         let until = Instant::now() + within;
         loop {
             let request = AwaitCausalTokenRequest {
@@ -117,7 +122,7 @@ impl Client {
                 partition: None,
                 wait_ms_max: left(until).as_millis() as u64,
             };
-            let answer = self.shared.call_as(self.waiting("wait for a causal token", until), |channel| {
+            let answer = self.shared.call_as(self.waiting(&what, until), |channel| {
                 let request = request.clone();
                 async move { RegionsServiceClient::new(channel).await_causal_token(request).await }.boxed()
             });
@@ -131,11 +136,11 @@ impl Client {
         }
     }
 
-    /// A call that may take as long as it waits, and the usual time besides.
+    /// The policy of a long poll: the usual timeouts plus the time that it waits.
     fn waiting<'a>(&self, what: &'a str, until: Instant) -> Call<'a> {
         let usual = self.shared.usual(what, None);
-        let (timeout, patience) = (usual.timeout + left(until), usual.patience + left(until));
-        Call { timeout, patience, ..usual }
+        let (timeout, attempt_timeout) = (usual.timeout + left(until), usual.attempt_timeout + left(until));
+        Call { timeout, attempt_timeout, ..usual }
     }
 }
 

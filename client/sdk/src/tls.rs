@@ -1,4 +1,4 @@
-//! TLS of a client: whom it believes, and who it says it is.
+//! Client-side TLS: trusted CAs and an optional client certificate.
 
 use std::io;
 use std::path::Path;
@@ -19,28 +19,33 @@ use tonic::transport::{Channel, Uri};
 use crate::Error;
 use crate::connector::{ConnectError, Connector, default_endpoint};
 
-/// TLS of a client. Cheap to clone. TLS 1.3, over the certificates given here; those of the system do not count.
+/// TLS settings for [`ClientConfig::with_tls`](crate::ClientConfig::with_tls). Cheap to clone.
+///
+/// Connections use TLS 1.3 and trust only the CAs given here, not the system's trust store.
 #[derive(Clone)]
 pub struct ClientTls {
     config: Arc<rustls::ClientConfig>,
 }
 
-/// A certificate chain and its private key, PEM.
+/// A client certificate chain and its private key, in PEM format.
 #[derive(Clone, Copy)]
 pub struct ClientCertificate<'a> {
-    /// The certificate first, then those between it and the authority.
+    /// The client's certificate, followed by any intermediate certificates.
     pub chain: &'a [u8],
-    /// The key.
+    /// The private key.
     pub key: &'a [u8],
 }
 
 impl ClientTls {
-    /// Believes nodes whose certificates come from `ca` (PEM, one authority or several), and shows `certificate`
-    /// where a node asks for one.
+    /// Trusts the CA certificates in `ca` (PEM, one or more), and presents `certificate` to nodes that request one.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if a certificate or the key is missing or cannot be used.
     pub fn from_pem(ca: &[u8], certificate: Option<ClientCertificate<'_>>) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
-        for authority in certificates("tls_ca", ca)? {
-            roots.add(authority).map_err(|error| Error::invalid("tls_ca", error))?;
+        for root in certificates("tls_ca", ca)? {
+            roots.add(root).map_err(|error| Error::invalid("tls_ca", error))?;
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = rustls::ClientConfig::builder_with_provider(provider)
@@ -49,9 +54,9 @@ impl ClientTls {
             .with_root_certificates(roots);
         let mut config = match certificate {
             None => builder.with_no_client_auth(),
-            Some(shown) => {
-                let chain = certificates("tls_certificate", shown.chain)?;
-                let key = PrivateKeyDer::from_pem_slice(shown.key)
+            Some(certificate) => {
+                let chain = certificates("tls_certificate", certificate.chain)?;
+                let key = PrivateKeyDer::from_pem_slice(certificate.key)
                     .map_err(|error| Error::invalid("tls_key", format!("no private key: {error}")))?;
                 let built = builder.with_client_auth_cert(chain, key);
                 built.map_err(|error| Error::invalid("tls_key", error))?
@@ -61,7 +66,7 @@ impl ClientTls {
         Ok(Self { config: Arc::new(config) })
     }
 
-    /// The same from files: `certificate` is the chain and the key.
+    /// Like [`ClientTls::from_pem`], but reads files. `certificate` holds the paths of the chain and the key.
     pub fn from_files(ca: &Path, certificate: Option<(&Path, &Path)>) -> Result<Self, Error> {
         let read = |field, path: &Path| {
             std::fs::read(path).map_err(|error| Error::invalid(field, format!("{}: {error}", path.display())))
@@ -76,12 +81,13 @@ impl ClientTls {
         let authority = uri.authority().map(ToString::to_string).unwrap_or_default();
         let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']').to_string();
         let name = ServerName::try_from(host.clone())
-            .map_err(|_| io::Error::other(format!("{host:?} is neither a host name nor an address")))?;
+            .map_err(|_| io::Error::other(format!("{host:?} is neither a host name nor an IP address")))?;
         let stream = TcpStream::connect(&authority).await?;
         stream.set_nodelay(true)?;
-        let mut stream = Handshake::from(self.config).connect(name, stream).await.map_err(in_words)?;
-        // The node judges our certificate after the handshake has ended for us: what it says first tells.
-        stream.fill_buf().await.map_err(in_words)?;
+        let mut stream = Handshake::from(self.config).connect(name, stream).await.map_err(explain)?;
+        // The node checks our certificate after our side of the handshake is done, so a rejection arrives as its first
+        // record.
+        stream.fill_buf().await.map_err(explain)?;
         Ok(TokioIo::new(stream))
     }
 }
@@ -90,17 +96,17 @@ fn certificates(field: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'s
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let found = found.map_err(|error| Error::invalid(field, error))?;
     match found.is_empty() {
-        true => Err(Error::invalid(field, "there is no certificate in it")),
+        true => Err(Error::invalid(field, "no PEM certificate found")),
         false => Ok(found),
     }
 }
 
-/// What TLS says, in words for whoever set it up.
-fn in_words(error: io::Error) -> io::Error {
+/// Rewrites a TLS error as a message that helps with the configuration.
+fn explain(error: io::Error) -> io::Error {
     use rustls::Error as Tls;
-    let words = match error.get_ref().and_then(|inner| inner.downcast_ref::<Tls>()) {
+    let message = match error.get_ref().and_then(|inner| inner.downcast_ref::<Tls>()) {
         Some(Tls::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-            "it does not speak TLS; connect without, or to another port".to_string()
+            "the node does not speak TLS on this port; connect without TLS, or to another port".to_string()
         }
         Some(Tls::AlertReceived(AlertDescription::CertificateRequired)) => {
             "the node asks for a client certificate, and none was given".to_string()
@@ -112,10 +118,10 @@ fn in_words(error: io::Error) -> io::Error {
         Some(Tls::InvalidCertificate(why)) => format!("the node's certificate is refused: {why}"),
         _ => return error,
     };
-    io::Error::new(error.kind(), words)
+    io::Error::new(error.kind(), message)
 }
 
-/// Whether a node says this when it has looked at a certificate (RFC 8446, section 6.2).
+/// Whether an alert means that the peer rejected a certificate (RFC 8446, section 6.2).
 fn is_about_certificates(alert: AlertDescription) -> bool {
     use AlertDescription::{
         AccessDenied, BadCertificate, CertificateExpired, CertificateRevoked, CertificateUnknown,
@@ -158,19 +164,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_said_of_a_certificate_is_blamed_on_it() {
-        let said = |alert| {
-            in_words(io::Error::new(io::ErrorKind::InvalidData, rustls::Error::AlertReceived(alert)))
+    fn tls_error_blames_certificate_only_for_certificate_alerts() {
+        let message = |alert| {
+            explain(io::Error::new(io::ErrorKind::InvalidData, rustls::Error::AlertReceived(alert)))
                 .to_string()
         };
         for alert in [AlertDescription::UnknownCA, AlertDescription::AccessDenied] {
-            let said = said(alert);
-            assert!(said.contains("refused this client's certificate"), "{said}");
+            let message = message(alert);
+            assert!(message.contains("refused this client's certificate"), "{message}");
         }
         for alert in [AlertDescription::ProtocolVersion, AlertDescription::InternalError] {
-            let said = said(alert);
-            assert!(said.contains(&format!("ended the TLS handshake: {alert:?}")), "{said}");
+            let message = message(alert);
+            assert!(message.contains(&format!("ended the TLS handshake: {alert:?}")), "{message}");
         }
-        assert!(said(AlertDescription::CertificateRequired).contains("none was given"));
+        assert!(message(AlertDescription::CertificateRequired).contains("none was given"));
     }
 }

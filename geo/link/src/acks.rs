@@ -1,106 +1,109 @@
-//! What regions tell each other of subscriptions that they share, and the port to those of this node.
+//! Messages that replicate subscription acks between regions, and the source of this node's ack state.
 
 use bytes::Bytes;
 use meridian_geo_protocol::audit::HeadAt;
-use meridian_geo_protocol::{AckState, Told};
+use meridian_geo_protocol::{AckState, AckUpdate};
 use meridian_model::LogId;
 use meridian_model::home::TopicClaim;
 use meridian_model::subscription::Birth;
 
-use crate::{LedPartition, Place};
+use crate::{LedPartition, PartitionName};
 
-/// A subscription that regions share, in one partition, by names that mean the same everywhere.
+/// Identifies a replicated subscription in one partition, in terms that are the same in every region.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SharedIn {
+pub struct SharedSubscriptionKey {
     /// The partition.
-    pub place: Place,
-    /// Its name.
+    pub place: PartitionName,
+    /// The subscription name.
     pub subscription: String,
-    /// Which of this name.
+    /// Distinguishes subscriptions that have had the same name.
     pub birth: Birth,
 }
 
-/// How much a region has of another one's log, and on which past of it that rests. Whose log it is takes no acks of
-/// another past: its disks may have gone back to an old image, and those offsets are given to other messages now.
+/// A region's coverage of another region's log, with the chain head that identifies the history.
+///
+/// The log's origin accepts no acks that refer to a different history: its disks may have been rolled back to an old
+/// image, and the same offsets may now hold other messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Covered {
-    /// Which.
+pub struct LogCoverage {
+    /// The origin log.
     pub log: LogId,
-    /// The watermark, and the head there.
+    /// The watermark (exclusive) and the chain head at that offset.
     pub to: HeadAt,
 }
 
-/// What is said of its acks.
+/// The content of an [`AckMessage`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum About {
-    /// The digest of all that is known: who differs asks for all of it.
+pub enum AckPayload {
+    /// A digest of the full ack state. A receiver whose digest differs requests the full state.
     Digest([u8; 32]),
-    /// All of it, or what is new.
-    Told(Told),
+    /// The full ack state, or a delta.
+    Update(AckUpdate),
 }
 
-/// What one region tells another. Any of it may be lost, come twice, or late.
+/// Ack state sent from one region to another. It may be lost, duplicated or delayed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Acks {
-    /// Of which subscription.
-    pub of: SharedIn,
+pub struct AckMessage {
+    /// The subscription and partition.
+    pub of: SharedSubscriptionKey,
     /// Which incarnation of the topic it belongs to.
     pub claim: Option<TopicClaim>,
-    /// What.
-    pub about: About,
-    /// What the teller has of the logs in it that are not its own. Empty beside a digest.
-    pub covered: Vec<Covered>,
-    /// Its settings, for a region that has none of that name yet. They are not read here. Empty where they do not matter.
+    /// The digest or the acks.
+    pub about: AckPayload,
+    /// The sender's coverage of the other regions' logs that the acks refer to. Empty with a digest.
+    pub covered: Vec<LogCoverage>,
+    /// The encoded subscription settings, for a region that does not have the subscription yet. Opaque to this crate,
+    /// and empty when not needed.
     pub settings: Bytes,
 }
 
-/// What the other region wants.
+/// The receiver's response to an ack message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
-    /// All that is known.
-    Whole,
-    /// Nothing any more: the subscription was deleted there.
-    Ended,
+pub enum AckReplyKind {
+    /// The sender should send the full ack state.
+    NeedFullState,
+    /// The subscription was deleted in the receiving region.
+    Deleted,
 }
 
-/// The answer to [`Acks`], where something is wanted.
+/// The reply to an [`AckMessage`]. Sent only when the sender has to act.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AcksAnswer {
-    /// Of which subscription.
-    pub of: SharedIn,
-    /// What.
-    pub wanted: Wanted,
+pub struct AckReply {
+    /// The subscription and partition.
+    pub of: SharedSubscriptionKey,
+    /// The action that the receiver requests.
+    pub wanted: AckReplyKind,
 }
 
-/// What is known of a shared subscription in a partition that this node leads.
+/// The state of a replicated subscription in a partition that this node leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SharedState {
-    /// Its name.
+pub struct SharedSubscriptionState {
+    /// The subscription name.
     pub subscription: String,
-    /// Which of this name.
+    /// Distinguishes subscriptions that have had the same name.
     pub birth: Birth,
-    /// Its settings, to be passed on.
+    /// The encoded settings, forwarded to other regions.
     pub settings: Bytes,
-    /// Its acks.
+    /// The ack state.
     pub state: AckState,
-    /// What the partition has of the logs in them that are other regions'.
-    pub covered: Vec<Covered>,
+    /// The partition's coverage of the other regions' logs that the acks refer to.
+    pub covered: Vec<LogCoverage>,
 }
 
-/// Knows which subscriptions of the partitions led here other regions share.
-pub trait SharedHere: Send + Sync + 'static {
-    /// Those of a partition, in any order. Asked a few times a second.
-    fn shared(&self, partition: &LedPartition) -> Vec<SharedState>;
+/// Provides the replicated subscriptions of the partitions that this node leads.
+pub trait AckSource: Send + Sync + 'static {
+    /// Returns a partition's replicated subscriptions, in any order. Called a few times per second.
+    fn shared(&self, partition: &LedPartition) -> Vec<SharedSubscriptionState>;
 
-    /// Another region says that it was deleted there: it is to go here too, if it is still this one.
-    fn ended(&self, of: &SharedIn);
+    /// Reports that another region deleted the subscription. It must be deleted here too, unless it has been replaced.
+    fn ended(&self, of: &SharedSubscriptionKey);
 }
 
-/// Nothing is shared.
-impl SharedHere for () {
-    fn shared(&self, _: &LedPartition) -> Vec<SharedState> {
+/// A source without replicated subscriptions.
+impl AckSource for () {
+    fn shared(&self, _: &LedPartition) -> Vec<SharedSubscriptionState> {
         Vec::new()
     }
 
-    fn ended(&self, _: &SharedIn) {}
+    fn ended(&self, _: &SharedSubscriptionKey) {}
 }

@@ -1,32 +1,32 @@
-//! A frame's bytes on the wire: compressed where that pays.
+//! The wire form of a frame, compressed when that saves enough bytes.
 
 use bytes::Bytes;
 use meridian_geo_protocol::{Frame, Item};
 use meridian_model::batch::Codec;
 use meridian_model::limits;
 
-/// Below so many bytes that nobody compressed, it is not tried.
-const WORTH_BYTES: usize = 512;
-/// Fast: a link should be slower than its processors.
+/// Compression is not attempted on a frame with fewer bytes of uncompressed batches than this.
+const COMPRESS_MIN_BYTES: usize = 512;
+/// The zstd level. It is low so that the network, not the CPU, limits a link.
 const LEVEL: i32 = 1;
 
-/// The bytes of a frame.
+/// An encoded and possibly compressed frame.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Envelope {
-    /// What they are once decompressed. `None`: they are not compressed.
+    /// The decompressed size in bytes, or `None` if `bytes` is not compressed.
     pub raw_bytes: Option<u32>,
-    /// As they travel.
+    /// The bytes on the wire.
     pub bytes: Bytes,
 }
 
-/// Why bytes are no frame's.
+/// The reason why an envelope could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
-    /// More than a frame may have.
-    #[error("{0} bytes are over the limit of a frame")]
+    /// The size in bytes exceeds the frame limit.
+    #[error("the frame has {0} bytes, which exceeds the frame size limit")]
     Oversized(usize),
-    /// Not what they should become.
-    #[error("the compressed bytes are damaged")]
+    /// Decompression failed, or did not produce the declared size.
+    #[error("the frame cannot be decompressed")]
     Damaged,
 }
 
@@ -37,12 +37,12 @@ impl std::fmt::Debug for Envelope {
 }
 
 impl Envelope {
-    /// Around a frame. Compressed where most of it is not compressed already, and it gets smaller by an eighth.
+    /// Encodes a frame. It is compressed if at least half of it is uncompressed batches and that saves over an eighth.
     pub fn seal(frame: &Frame) -> Self {
         Self::around(frame, is_plain(frame))
     }
 
-    /// The same; whether to try is the caller's choice.
+    /// Like [`Envelope::seal`], but the caller decides whether to attempt compression.
     pub(crate) fn around(frame: &Frame, compress: bool) -> Self {
         let mut raw = Vec::new();
         frame.encode(&mut raw);
@@ -53,7 +53,7 @@ impl Envelope {
         }
     }
 
-    /// The frame's bytes. Never more than a frame may have, whatever came.
+    /// Returns the encoded frame. The result never exceeds the frame size limit, whatever the input.
     pub fn open(self) -> Result<Bytes, EnvelopeError> {
         let claimed = self.raw_bytes.map_or(self.bytes.len(), |raw| raw as usize);
         if claimed.max(self.bytes.len()) > limits::GEO_FRAME_BYTES_MAX {
@@ -65,7 +65,7 @@ impl Envelope {
     }
 }
 
-/// Whether nobody compressed most of it.
+/// Whether uncompressed batches make up at least half of the frame, and enough bytes to be worth compressing.
 fn is_plain(frame: &Frame) -> bool {
     let bytes = |item: &Item| match item {
         Item::Batch(shipped) if shipped.batch.header().codec != Codec::None => 0,
@@ -73,20 +73,20 @@ fn is_plain(frame: &Frame) -> bool {
         Item::Skip(_) => 0,
     };
     let plain: usize = frame.items().iter().map(bytes).sum();
-    plain >= WORTH_BYTES && plain >= frame.bytes() / 2
+    plain >= COMPRESS_MIN_BYTES && plain >= frame.bytes() / 2
 }
 
-/// Frames of a log that travel as they are after one that did not get smaller.
-const AS_THEY_ARE: u32 = 15;
+/// The number of a log's frames that are sent uncompressed after one that did not shrink.
+const SKIPPED_FRAMES: u32 = 15;
 
-/// Which frames of a log are tried: what is random or encrypted does not get smaller, however often that is found out.
+/// Decides which frames of a log to compress, so that little CPU is spent on random or encrypted data.
 #[derive(Debug, Default)]
-pub(crate) struct Trials {
+pub(crate) struct CompressionBackoff {
     rests: u32,
 }
 
-impl Trials {
-    /// Whether to compress this one, the next of the log.
+impl CompressionBackoff {
+    /// Whether to attempt compression of the log's next frame.
     pub(crate) fn next(&mut self, frame: &Frame) -> bool {
         is_plain(frame) && self.is_due()
     }
@@ -97,9 +97,9 @@ impl Trials {
         due
     }
 
-    /// What came of one that was tried.
+    /// Records the result of a compression attempt.
     pub(crate) fn tried(&mut self, envelope: &Envelope) {
-        self.rests = if envelope.raw_bytes.is_none() { AS_THEY_ARE } else { 0 };
+        self.rests = if envelope.raw_bytes.is_none() { SKIPPED_FRAMES } else { 0 };
     }
 }
 
@@ -108,17 +108,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_get_smaller_is_tried_now_and_then_and_everything_else_each_time() {
+    fn compression_backs_off_only_after_an_incompressible_frame() {
         let (dense, smaller) = (
             Envelope { raw_bytes: None, bytes: Bytes::new() },
             Envelope { raw_bytes: Some(9), bytes: Bytes::new() },
         );
-        let mut trials = Trials::default();
-        assert!(trials.is_due());
-        trials.tried(&dense);
-        assert_eq!((0..AS_THEY_ARE).filter(|_| trials.is_due()).count(), 0);
-        assert!(trials.is_due());
-        trials.tried(&smaller);
-        assert_eq!((0..3).filter(|_| trials.is_due()).count(), 3);
+        let mut compression = CompressionBackoff::default();
+        assert!(compression.is_due());
+        compression.tried(&dense);
+        assert_eq!((0..SKIPPED_FRAMES).filter(|_| compression.is_due()).count(), 0);
+        assert!(compression.is_due());
+        compression.tried(&smaller);
+        assert_eq!((0..3).filter(|_| compression.is_due()).count(), 3);
     }
 }

@@ -1,36 +1,50 @@
-//! Links at work: frames of origin logs travel from region to region.
+//! The geo-replication runtime, which moves frames of origin logs between regions.
 //!
-//! `geo/protocol` decides and touches nothing; this room reads the logs for it, speaks with the other region, and puts
-//! what comes from there where it belongs. The **exit** sends: one task for each other region, one stream, all of the
-//! node's logs on it. The **entry** takes in: one session for each stream that another region opened. Networks, the
-//! control group and partitions are ports, so that regions can be put into one process and their time can be stopped.
+//! `geo/protocol` holds the pure state machines. This crate reads the logs for them, exchanges messages with other
+//! regions, and passes received frames to the partition leaders.
+//!
+//! - The sender ([`LinkSenders`]) runs one task and one stream per linked region, for all of the node's logs.
+//! - The receiver ([`LinkReceiver`]) runs one session per stream that another region opened.
+//! - A *lane* is one log multiplexed on a stream, identified by a number that the sender chooses.
+//!
+//! The network, the control group and the partitions are behind traits and channels, so that tests can run several
+//! regions in one process with paused time.
 #![forbid(unsafe_code)]
 
 mod acks;
-mod arrivals;
-mod aside;
-mod carrier;
-mod directory;
-mod entry;
+mod blocking;
 mod envelope;
-mod exit;
-mod led;
-mod publishing;
+mod leader;
+mod messages;
+mod metadata;
+mod publish_stats;
+mod receiver;
 mod refusal;
-mod speech;
+mod regions;
+mod sender;
 mod status;
-mod teller;
+mod transport;
+mod watermarks;
 
-pub use acks::{About, Acks, AcksAnswer, Covered, SharedHere, SharedIn, SharedState, Wanted};
-pub use arrivals::Arrivals;
-pub use carrier::{Carrier, CarrierError, STREAM_MESSAGES, Stream};
-pub use directory::{MESH_EPOCH, Regions};
-pub use entry::{Answer, Door, DoorParts, Entry, EntryConfig, Ingress, Knock, Shown, Succession, open_door};
+pub use acks::{
+    AckMessage, AckPayload, AckReply, AckReplyKind, AckSource, LogCoverage, SharedSubscriptionKey,
+    SharedSubscriptionState,
+};
 pub use envelope::{Envelope, EnvelopeError};
-pub use exit::{ExitPorts, Exits};
-pub use led::{Led, LedPartition, Place};
-pub use publishing::Publishing;
-pub use refusal::{Dismissal, Refusal};
-pub use speech::{Ask, Beat, Heard, Hello, NOT_YET, PROTOCOL_VERSION, Said, Tidings, Welcome};
-pub use status::{EntryCounts, EntryLog, EntrySession, LinkStatus, LogStatus};
-pub use teller::Teller;
+pub use leader::{LeaderView, LedPartition, PartitionName};
+pub use messages::{
+    BARRIER_UNKNOWN, Hello, LogHeartbeat, MetadataMessage, PROTOCOL_VERSION, ReceiverMessage, SenderMessage,
+    WatermarkRequest, Welcome,
+};
+pub use metadata::MetadataSource;
+pub use publish_stats::PublishStats;
+pub use receiver::{
+    IngestContext, IngestHandle, IngestRequest, IngestResponse, Ingress, LinkReceiver, PeerCertificate,
+    ReceiverConfig, RouteHandover, open_ingest,
+};
+pub use refusal::{Refusal, StreamRejection};
+pub use regions::{MESH_EPOCH, Regions};
+pub use sender::{LinkSenders, SenderContext};
+pub use status::{InboundLog, InboundSession, LinkStatus, LogStatus, ReceiverCounts};
+pub use transport::{LinkStream, LinkTransport, LinkTransportError, STREAM_MESSAGES};
+pub use watermarks::RemoteWatermarks;

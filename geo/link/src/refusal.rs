@@ -1,39 +1,39 @@
-//! Why a region takes nothing: of one log, or of a whole stream.
+//! The reasons why a receiver refuses a request for one log, or rejects a whole stream.
 
-use meridian_commitlog::{OriginsError, OriginsRefusal};
+use meridian_api::{OriginRefusal, OriginsError};
 use meridian_geo_protocol::{Refused, StallReason};
 
-/// Why an ask or a frame was refused. Nothing was changed, unless it says so.
+/// The reason why a watermark request or a frame was refused. Nothing was changed, unless the variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// By the rules of the protocol: the shipper knows what to do.
+    /// A protocol rule refused it. The shipper handles these refusals.
     #[error(transparent)]
     Protocol(#[from] Refused),
-    /// The partition has no leader that could be reached, or it changed. Whether the last frame was applied is told by
-    /// the next ask.
-    #[error("the partition has no leader there now; ask again")]
+    /// The partition has no reachable leader, or the leader changed. The next watermark request shows whether the last
+    /// frame was applied.
+    #[error("the destination partition has no reachable leader")]
     NoLeader,
-    /// A disk of the partition is at its watermark, or failed.
-    #[error("the partition takes nothing while a disk of it is full")]
+    /// A disk of the partition has reached its usage watermark, or has failed.
+    #[error("a disk of the destination partition is full")]
     Full,
-    /// The topic has fewer partitions there.
-    #[error("the topic has no such partition there; add partitions")]
+    /// The topic has fewer partitions at the destination.
+    #[error("the partition does not exist in the destination region; add partitions there")]
     PartitionMissing,
-    /// There is no such topic, or it is being deleted.
-    #[error("there is no such topic there; create it")]
+    /// The topic does not exist at the destination, or is being deleted.
+    #[error("the topic does not exist in the destination region; create it there")]
     TopicMissing,
-    /// The topic of that name is another incarnation there. Sent only on a link at feature level 2.
+    /// The destination has a different incarnation of the topic. Sent only on a link at feature level 2.
     #[error(
-        "the topic of this name there is another one: wait until a deletion arrives, or adopt or drop the orphan"
+        "the destination has a different topic with this name; wait for its deletion, or adopt or drop the orphan"
     )]
     OtherTopic,
-    /// The bytes are no frame, or its batches are not what its chain says.
-    #[error("the frame is not what it says: {0}")]
+    /// The frame cannot be decoded, or its batches do not match its hash chain.
+    #[error("the frame is corrupt: {0}")]
     Damaged(String),
 }
 
 impl Refusal {
-    /// The published reason why a log stands still, where one does.
+    /// Returns the stall reason to report, or `None` for a gap or a divergence.
     pub fn stall(&self) -> Option<StallReason> {
         Some(match self {
             Refusal::Protocol(Refused::Gap { .. } | Refused::Diverged(_)) => return None,
@@ -61,75 +61,80 @@ impl From<OriginsError> for Refusal {
             | OriginsError::BeyondEnd { .. } => return Refusal::NoLeader,
         };
         match refusal {
-            OriginsRefusal::Frame(refused) => refused.into(),
-            OriginsRefusal::Sealed => Refusal::TopicMissing,
-            OriginsRefusal::Chain { at } => {
-                Refusal::Damaged(format!("the batch at {at} is not of its chain"))
+            OriginRefusal::Frame(refused) => refused.into(),
+            OriginRefusal::Sealed => Refusal::TopicMissing,
+            OriginRefusal::Chain { at } => {
+                Refusal::Damaged(format!("the batch at offset {at} does not match the hash chain"))
             }
-            // A partition learns its region a moment after its namespace did.
-            OriginsRefusal::NoRegion
-            | OriginsRefusal::Own
-            | OriginsRefusal::TooManyOrigins
-            | OriginsRefusal::OtherOrigin
-            | OriginsRefusal::Unknown
-            | OriginsRefusal::StaleEpoch { .. } => Refused::ForeignOrigin.into(),
+            // A partition learns its region shortly after its namespace does.
+            OriginRefusal::NoRegion
+            | OriginRefusal::StaleControl { .. }
+            | OriginRefusal::OtherRegion
+            | OriginRefusal::TooManyRegions
+            | OriginRefusal::TooManyStamps
+            | OriginRefusal::Own
+            | OriginRefusal::TooManyOrigins
+            | OriginRefusal::OtherOrigin
+            | OriginRefusal::Unknown
+            | OriginRefusal::StaleEpoch { .. } => Refused::ForeignOrigin.into(),
         }
     }
 }
 
-/// Why a region does not listen to another one at all.
+/// The reason why a receiver rejects a whole stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-pub enum Dismissal {
-    /// The first message was no hello, or none came in time.
-    #[error("a stream begins with a hello")]
+pub enum StreamRejection {
+    /// The first message was not a hello, or did not arrive in time.
+    #[error("the stream did not begin with a hello in time")]
     NoHello,
-    /// Another version of the protocol.
-    #[error("this version of the protocol is not spoken here")]
+    /// The sender uses another protocol version.
+    #[error("the receiver does not support this protocol version")]
     Version,
-    /// No link to a region of that name.
-    #[error("there is no link to a region of that name")]
+    /// The receiver has no link to the sender's region.
+    #[error("the receiver has no link to the sending region")]
     UnknownRegion,
-    /// The hello is for another region.
-    #[error("this is another region")]
+    /// The hello is addressed to another region.
+    #[error("the endpoint belongs to a different region than the link names")]
     WrongDestination,
-    /// Both ends are the same cluster, or the sender claims the receiver's name.
-    #[error("a region does not link to itself")]
+    /// Both ends are the same cluster, or the sender claims the receiver's region name.
+    #[error("a region cannot link to itself")]
     Itself,
-    /// What was shown is not believed.
-    #[error("neither the token nor the certificate is believed")]
-    NotBelieved,
-    /// It says what the link may not say: a second hello, a frame of a log that was not asked for, another log's frame.
-    #[error("the stream says what this link may not")]
+    /// The sender's token or certificate was not accepted.
+    #[error("the receiver did not accept the sender's token or certificate")]
+    Unauthenticated,
+    /// The sender violated the protocol, for example with a second hello, a frame on an unopened lane, or a request
+    /// that reuses a lane for another log.
+    #[error("the sender made a request that is not allowed on this link")]
     NotAsked,
-    /// More logs, or more streams, than there may be.
-    #[error("there are as many streams, or logs on this one, as may be")]
+    /// The limit on streams, or on logs per stream, was reached.
+    #[error("the receiver's limit on streams, or on logs per stream, is reached")]
     TooMany,
 }
 
-impl Dismissal {
-    /// Every one.
-    pub const ALL: [Dismissal; 8] = [
-        Dismissal::NoHello,
-        Dismissal::Version,
-        Dismissal::UnknownRegion,
-        Dismissal::WrongDestination,
-        Dismissal::Itself,
-        Dismissal::NotBelieved,
-        Dismissal::NotAsked,
-        Dismissal::TooMany,
+impl StreamRejection {
+    /// All variants.
+    pub const ALL: [StreamRejection; 8] = [
+        StreamRejection::NoHello,
+        StreamRejection::Version,
+        StreamRejection::UnknownRegion,
+        StreamRejection::WrongDestination,
+        StreamRejection::Itself,
+        StreamRejection::Unauthenticated,
+        StreamRejection::NotAsked,
+        StreamRejection::TooMany,
     ];
 
-    /// As in metrics and answers.
+    /// Returns the name used in metrics and API responses.
     pub fn reason(self) -> &'static str {
         match self {
-            Dismissal::NoHello => "NO_HELLO",
-            Dismissal::Version => "VERSION",
-            Dismissal::UnknownRegion => "UNKNOWN_REGION",
-            Dismissal::WrongDestination => "WRONG_DESTINATION",
-            Dismissal::Itself => "ITSELF",
-            Dismissal::NotBelieved => "NOT_BELIEVED",
-            Dismissal::NotAsked => "NOT_ASKED",
-            Dismissal::TooMany => "TOO_MANY",
+            StreamRejection::NoHello => "NO_HELLO",
+            StreamRejection::Version => "VERSION",
+            StreamRejection::UnknownRegion => "UNKNOWN_REGION",
+            StreamRejection::WrongDestination => "WRONG_DESTINATION",
+            StreamRejection::Itself => "ITSELF",
+            StreamRejection::Unauthenticated => "NOT_BELIEVED",
+            StreamRejection::NotAsked => "NOT_ASKED",
+            StreamRejection::TooMany => "TOO_MANY",
         }
     }
 }

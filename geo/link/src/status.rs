@@ -1,4 +1,4 @@
-//! How links stand: for metrics, and for operators.
+//! Link status types for metrics and the admin API.
 
 use std::collections::BTreeMap;
 
@@ -7,37 +7,37 @@ use meridian_geo_protocol::link::{Lag, LinkState};
 use meridian_model::feature::FeatureLevel;
 use meridian_model::{LogId, Offset, Region};
 
-use crate::Place;
+use crate::PartitionName;
 
-/// How this node's link to another region stands.
+/// The status of this node's link to another region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkStatus {
-    /// The other region.
+    /// The remote region.
     pub region: Region,
-    /// What the link is doing. A log that cannot go on is named here while others travel.
+    /// The link state. One stalled log makes it `Stalled`, even while other logs are replicated.
     pub state: LinkState,
-    /// Everything travels, and a probe came back from the other side's applied state a short time ago.
+    /// Whether no log is stalled and the destination recently answered a probe from its applied state.
     pub healthy: bool,
-    /// The link's cap is what holds frames back.
+    /// Whether the link's bandwidth cap is delaying frames.
     pub throttled: bool,
-    /// The log that stands still, where it is one.
-    pub stalled: Option<(Place, LogId)>,
-    /// In words, what is wrong, or holds it back.
+    /// A stalled log, if there is one.
+    pub stalled: Option<(PartitionName, LogId)>,
+    /// A human-readable description of the failure or the throttling.
     pub detail: Option<String>,
-    /// Where the stream goes, or went last.
+    /// The current or most recent endpoint.
     pub endpoint: Option<String>,
     /// The feature level of the stream. `None` while there is no stream.
     pub level: Option<FeatureLevel>,
-    /// Bytes of frames since the node started, as they travelled.
+    /// Frame bytes sent since the node started, after compression.
     pub shipped_bytes: u64,
-    /// The same of the last seconds, for each second.
+    /// The send rate after compression, averaged over the last few seconds.
     pub bytes_per_second: u64,
-    /// The logs that this node ships there.
+    /// The logs that this node sends on the link.
     pub logs: Vec<LogStatus>,
 }
 
 impl LinkStatus {
-    /// Of a link that has done nothing yet.
+    /// Returns the status of a link that has not connected yet.
     pub(crate) fn new(region: Region) -> Self {
         Self {
             region,
@@ -55,66 +55,66 @@ impl LinkStatus {
     }
 }
 
-/// How one log on a link stands.
+/// The status of one log on a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogStatus {
     /// The partition.
-    pub place: Place,
-    /// Whose offsets.
+    pub place: PartitionName,
+    /// The origin log.
     pub log: LogId,
-    /// The region whose log it is.
+    /// The region that owns the log.
     pub origin: Region,
-    /// What the destination has, as last heard.
+    /// The destination's last reported watermark (exclusive).
     pub watermark: Offset,
-    /// The end here.
+    /// The local end offset (exclusive).
     pub end: Offset,
-    /// Between both, in bytes about, as of the last heartbeat.
+    /// The lag between `watermark` and `end`. Bytes are approximate, and as of the last heartbeat.
     pub lag: Lag,
-    /// Why it stands still.
+    /// The reason why the log is stalled, if it is.
     pub stalled: Option<StallReason>,
-    /// In words.
+    /// A human-readable description of the stall.
     pub detail: Option<String>,
-    /// Histories differ.
+    /// Whether the two regions have different histories of the log.
     pub diverged: bool,
-    /// Bytes of its frames since this node ships it, as they travelled.
+    /// Frame bytes sent, after compression, since this node began to send the log.
     pub shipped_bytes: u64,
 }
 
-/// A stream that another region opened.
+/// The status of a stream that another region opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EntrySession {
-    /// Who opened it. `None` before its hello.
+pub struct InboundSession {
+    /// The sending region. `None` until the session first reports its status.
     pub region: Option<Region>,
-    /// The logs on it.
-    pub logs: Vec<EntryLog>,
+    /// The logs on the stream.
+    pub logs: Vec<InboundLog>,
 }
 
-/// What is known here of a log that another region ships.
+/// The status of a log that this region receives.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EntryLog {
+pub struct InboundLog {
     /// The partition.
-    pub place: Place,
-    /// Whose offsets.
+    pub place: PartitionName,
+    /// The origin log.
     pub log: LogId,
-    /// The region whose log it is.
+    /// The region that owns the log.
     pub origin: Region,
-    /// What is here.
+    /// The local watermark (exclusive).
     pub watermark: Offset,
-    /// What is missing, as of the last heartbeat.
+    /// The lag as of the last heartbeat.
     pub lag: Option<Lag>,
-    /// For how long there was no heartbeat: what came into the log since is unknown.
+    /// Milliseconds since the last heartbeat. Appends to the log during that time are unknown here.
     pub silent_ms: Option<u64>,
 }
 
-/// What an entry has counted.
+/// The receiver's counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EntryCounts {
-    /// Frames that came.
+pub struct ReceiverCounts {
+    /// Frames received.
     pub frames: u64,
-    /// Their bytes, as they travelled.
+    /// Frame bytes received, before decompression.
     pub bytes: u64,
-    /// Asks and frames that were refused, by reason.
+    /// Refused requests, frames and ack messages, by reason.
     pub refused: BTreeMap<&'static str, u64>,
-    /// Streams that were refused, by reason.
+    /// Rejected streams, by reason.
     pub dismissed: BTreeMap<&'static str, u64>,
 }

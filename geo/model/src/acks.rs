@@ -1,83 +1,83 @@
-//! Replicated subscriptions: acks of one origin log in two regions, joined under epochs (GEO-4).
+//! A model of replicated subscriptions: the acks of one origin log in two regions, joined under epochs (GEO-4).
 //!
-//! An epoch is (counter, region), totally ordered; the region in it is the active one. Within an epoch states join by
-//! union; a higher epoch is adopted with its whole base; a lower one is dropped. Create, seek, takeover and delete
-//! each make an epoch. One offset was skipped in the second region: there it counts as settled, and must never be
-//! shipped as acked. Acks may arrive before their messages.
+//! An epoch is a totally ordered pair (counter, region), whose region is the active one. Within an epoch, states join
+//! by union. A higher epoch is adopted with its whole base, and a lower one is dropped. Create, seek, takeover and
+//! delete each begin an epoch. The second region skipped one offset, which counts as settled there and must never be
+//! sent as acked. Acks may arrive before their messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use stateright::{Model, Property};
 
-const FLYING_MAX: usize = 2;
+const IN_FLIGHT_MAX: usize = 2;
 /// The offset that the second region skipped, as a bit.
 const SKIPPED: u8 = 0b01;
 
 /// The model and its size.
 #[derive(Clone, Debug)]
 pub struct Acks {
-    /// Messages, at most 8.
+    /// The number of messages, at most 8.
     pub messages: u8,
-    /// The highest counter of an epoch.
+    /// The highest epoch counter.
     pub counters: u8,
-    /// What is wrong on purpose.
+    /// The planted fault, if any.
     pub fault: Option<Fault>,
 }
 
 /// A planted fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A higher epoch is joined to what is there, instead of replacing it.
+    /// A higher epoch is merged with the local state instead of replacing it.
     KeepsLowerSet,
     /// A lower epoch is joined too.
     JoinsLowerEpoch,
-    /// Epochs are compared by counter alone, so two takeovers at once are one epoch.
+    /// Epochs are compared by counter alone, so two concurrent takeovers share an epoch.
     CounterOnly,
-    /// A part of a higher epoch is taken for all of it.
+    /// A delta of a higher epoch is adopted as the full state.
     AdoptsPart,
-    /// What was skipped here is shipped as acked.
+    /// Skipped offsets are sent as acked.
     ShipsSkipped,
-    /// Acks of messages that are not here yet are dropped.
+    /// Acks of messages that have not arrived yet are dropped.
     DropsEarlyAcks,
     /// Deleting forgets the epoch, so an old state brings the subscription back.
     DeleteForgets,
     /// A region that is not active lets its consumers ack.
     PassiveAcks,
-    /// A cumulative ack covers what was skipped below it.
+    /// A cumulative ack covers the skipped offsets below it.
     CumulativeCoversSkips,
 }
 
 /// (counter, region): the region is the active one.
 pub type Epoch = (u8, u8);
 
-/// What a region knows of the subscription. Sets are bits by offset.
+/// A region's state of the subscription. Sets are bitmaps indexed by offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Known {
+pub struct RegionState {
     epoch: Epoch,
     deleted: bool,
-    /// What the epoch began with.
+    /// The acked set at the start of the epoch.
     base: u8,
     acked: u8,
 }
 
-/// What one region tells the other: all of its state, or a part of the acks.
+/// A message between the regions: a full state or a delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Told {
+pub struct Update {
     to: u8,
     whole: bool,
-    known: Known,
+    known: RegionState,
 }
 
-/// Everything at one moment.
+/// The global state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct State {
-    regions: [Known; 2],
+    regions: [RegionState; 2],
     /// Messages that have arrived in each region. The first region is their origin.
     present: [u8; 2],
-    flying: BTreeSet<Told>,
-    /// What may be acked in an epoch: its base, and what consumers acked in it.
+    in_flight: BTreeSet<Update>,
+    /// The offsets that may be acked in each epoch: its base, and the consumers' acks during it.
     rightful: BTreeMap<Epoch, u8>,
-    /// What each epoch began with.
+    /// The base of each epoch.
     bases: BTreeMap<Epoch, u8>,
     /// The highest epoch each region has ever been in.
     highest: [Epoch; 2],
@@ -92,22 +92,22 @@ pub enum Action {
     Ack(u8, u8),
     /// A consumer acks everything up to an offset.
     AckThrough(u8, u8),
-    /// The region becomes the active one, whether or not it has heard everything.
+    /// The region becomes active, whether or not it has received all acks.
     TakeOver(u8),
-    /// The active region moves the subscription: everything below the offset is settled, all else is not.
+    /// The active region seeks: exactly the offsets below the given one are settled.
     Seek(u8, u8),
     /// The subscription is deleted.
     Delete(u8),
     /// The subscription is created again.
     Create(u8),
-    /// A region tells the other of one ack: whichever part is told, and when, must not matter.
-    TellDelta(u8, u8),
-    /// A region tells the other everything, as when their digests differ.
-    TellAll(u8),
-    /// The network loses something.
-    Drop(Told),
-    /// Something arrives; the network may have kept a copy.
-    Hear(Told),
+    /// A region sends a delta of one ack. The choice and the timing of deltas must not matter.
+    SendDelta(u8, u8),
+    /// A region sends its full state, as it does when the digests differ.
+    SendAll(u8),
+    /// The network loses an update.
+    Drop(Update),
+    /// An update arrives. The network may deliver it again.
+    Receive(Update),
 }
 
 impl Acks {
@@ -118,9 +118,9 @@ impl Acks {
     fn begin(&self, state: &mut State, region: u8, deleted: bool, base: u8) {
         let known = &mut state.regions[usize::from(region)];
         let epoch = (known.epoch.0 + 1, region);
-        *known = Known { epoch, deleted, base, acked: base };
+        *known = RegionState { epoch, deleted, base, acked: base };
         if deleted && self.has(Fault::DeleteForgets) {
-            *known = Known { deleted, ..Known::default() };
+            *known = RegionState { deleted, ..RegionState::default() };
         }
         state.rightful.insert(epoch, base);
         state.bases.insert(epoch, base);
@@ -136,40 +136,40 @@ impl Acks {
         *state.rightful.entry(known.epoch).or_default() |= rightful;
     }
 
-    fn tell(&self, from: u8, whole: bool, known: Known, acked: u8) -> Told {
+    fn send(&self, from: u8, whole: bool, known: RegionState, acked: u8) -> Update {
         let settled = if self.has(Fault::ShipsSkipped) { acked | skipped(from) } else { acked };
-        Told { to: 1 - from, whole, known: Known { acked: settled, ..known } }
+        Update { to: 1 - from, whole, known: RegionState { acked: settled, ..known } }
     }
 
-    /// The join. The only place where a region believes another one.
-    fn hear(&self, state: &mut State, told: &Told) {
-        let region = usize::from(told.to);
+    /// Joins an update. This is the only step in which a region accepts the other's state.
+    fn receive(&self, state: &mut State, update: &Update) {
+        let region = usize::from(update.to);
         let known = &mut state.regions[region];
         let order = match self.fault {
-            Some(Fault::CounterOnly) => told.known.epoch.0.cmp(&known.epoch.0),
-            _ => told.known.epoch.cmp(&known.epoch),
+            Some(Fault::CounterOnly) => update.known.epoch.0.cmp(&known.epoch.0),
+            _ => update.known.epoch.cmp(&known.epoch),
         };
         let present = (1 << state.present[region]) - 1;
-        let news = told.known.acked & if self.has(Fault::DropsEarlyAcks) { present } else { u8::MAX };
+        let news = update.known.acked & if self.has(Fault::DropsEarlyAcks) { present } else { u8::MAX };
         if order.is_gt() {
-            if told.whole || self.has(Fault::AdoptsPart) {
+            if update.whole || self.has(Fault::AdoptsPart) {
                 let kept = if self.has(Fault::KeepsLowerSet) { known.acked } else { 0 };
-                *known = Known { acked: news | kept, ..told.known };
-                state.highest[region] = state.highest[region].max(told.known.epoch);
+                *known = RegionState { acked: news | kept, ..update.known };
+                state.highest[region] = state.highest[region].max(update.known.epoch);
             }
         } else if order.is_eq() || self.has(Fault::JoinsLowerEpoch) {
             known.acked |= news;
         }
     }
 
-    /// After everything is told, both ways and in either order, both regions know the same.
+    /// Whether the regions agree after exchanging their full states, in either order.
     fn converges(&self, state: &State) -> bool {
         [[0, 1], [1, 0]].into_iter().all(|order| {
             let mut state = state.clone();
             for from in order.into_iter().chain(order) {
                 let known = state.regions[usize::from(from)];
-                let told = self.tell(from, true, known, known.acked);
-                self.hear(&mut state, &told);
+                let update = self.send(from, true, known, known.acked);
+                self.receive(&mut state, &update);
             }
             state.regions[0] == state.regions[1]
         })
@@ -177,9 +177,9 @@ impl Acks {
 }
 
 impl State {
-    /// Epochs that nobody can speak of any more need no history.
+    /// Drops the history of epochs that no region or in-flight update refers to.
     fn forget(&mut self) {
-        let known = self.regions.iter().chain(self.flying.iter().map(|told| &told.known));
+        let known = self.regions.iter().chain(self.in_flight.iter().map(|update| &update.known));
         let epochs: BTreeSet<Epoch> = known.map(|known| known.epoch).collect();
         self.rightful.retain(|epoch, _| epochs.contains(epoch));
         self.bases.retain(|epoch, _| epochs.contains(epoch));
@@ -190,7 +190,7 @@ fn skipped(region: u8) -> u8 {
     if region == 1 { SKIPPED } else { 0 }
 }
 
-/// GEO-4: a region has what its epoch began with, and beyond that only what consumers acked in that epoch.
+/// GEO-4: a region's acked set contains its epoch's base, and otherwise only consumers' acks from that epoch.
 fn rightful(state: &State) -> bool {
     state.regions.iter().all(|known| {
         let rightful = state.rightful.get(&known.epoch).copied().unwrap_or_default();
@@ -219,10 +219,10 @@ impl Model for Acks {
                     false => actions.extend([Action::TakeOver(region), Action::Delete(region)]),
                 }
             }
-            if state.flying.len() < FLYING_MAX {
-                actions.push(Action::TellAll(region));
+            if state.in_flight.len() < IN_FLIGHT_MAX {
+                actions.push(Action::SendAll(region));
                 let acked = (0..self.messages).filter(|offset| known.acked & (1 << offset) != 0);
-                actions.extend(acked.map(|offset| Action::TellDelta(region, offset)));
+                actions.extend(acked.map(|offset| Action::SendDelta(region, offset)));
             }
             if known.deleted || (known.epoch.1 != region && !self.has(Fault::PassiveAcks)) {
                 continue;
@@ -235,8 +235,8 @@ impl Model for Acks {
                 actions.extend((0..=self.messages).map(|floor| Action::Seek(region, floor)));
             }
         }
-        actions.extend(state.flying.iter().copied().map(Action::Drop));
-        actions.extend(state.flying.iter().copied().map(Action::Hear));
+        actions.extend(state.in_flight.iter().copied().map(Action::Drop));
+        actions.extend(state.in_flight.iter().copied().map(Action::Receive));
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
@@ -256,18 +256,18 @@ impl Model for Acks {
             Action::Seek(region, floor) => self.begin(&mut state, region, false, below(floor)),
             Action::Delete(region) => self.begin(&mut state, region, true, 0),
             Action::Create(region) => self.begin(&mut state, region, false, 0),
-            Action::TellDelta(region, offset) => {
-                let told = self.tell(region, false, state.regions[usize::from(region)], 1 << offset);
-                state.flying.insert(told);
+            Action::SendDelta(region, offset) => {
+                let update = self.send(region, false, state.regions[usize::from(region)], 1 << offset);
+                state.in_flight.insert(update);
             }
-            Action::TellAll(region) => {
+            Action::SendAll(region) => {
                 let known = state.regions[usize::from(region)];
-                state.flying.insert(self.tell(region, true, known, known.acked));
+                state.in_flight.insert(self.send(region, true, known, known.acked));
             }
-            Action::Drop(told) => {
-                state.flying.remove(&told);
+            Action::Drop(update) => {
+                state.in_flight.remove(&update);
             }
-            Action::Hear(told) => self.hear(&mut state, &told),
+            Action::Receive(update) => self.receive(&mut state, &update),
         }
         state.forget();
         (state != *last).then_some(state)

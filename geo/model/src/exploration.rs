@@ -1,4 +1,4 @@
-//! Exploring a model: every state that can be reached, and the shortest way to what must not be.
+//! Explores every reachable state of a model, and finds the shortest counterexamples.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -7,22 +7,22 @@ use std::time::Instant;
 
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
-/// What an exploration found.
+/// The result of an exploration.
 #[derive(Debug)]
 pub struct Explored {
-    /// Distinct states.
+    /// The number of distinct states.
     pub states: usize,
-    /// Steps of the longest shortest way to a state.
+    /// The maximum breadth-first search depth, in steps.
     pub depth: usize,
     /// How long it took, in seconds.
     pub seconds: f64,
-    /// The shortest way, one step a line, to a state that breaks the property of this name.
+    /// The shortest counterexample for each violated property, one step per element.
     pub broken: BTreeMap<&'static str, Vec<String>>,
-    /// What should be possible somewhere, and is nowhere.
+    /// The reachability properties that no state satisfies.
     pub never: Vec<&'static str>,
 }
 
-/// Explores every state, or as many as it takes to break a property.
+/// Explores every state, stopping early if a property is violated.
 pub fn explore<M>(model: M) -> Explored
 where
     M: Model + Send + Sync + 'static,

@@ -1,8 +1,8 @@
-//! Origins that change their past: disks rolled back to an image, and a proper restore under a new log id.
+//! A model of origins whose history changes, by a disk rollback or by a proper restore under a new log id.
 //!
-//! Heads are modelled as what they stand for: the whole history up to an offset. The destination's coverage has a row
-//! for each log id. A rolled-back origin must never be continued with other messages (`Diverged`); a restored one is
-//! a new log whose first offset is where the old one was sealed, and nothing of it is shipped twice.
+//! A head is modelled as the whole history up to its offset. The destination's coverage has a row for each log id. A
+//! rolled-back origin must never be continued with different messages (`Diverged`). A restored origin is a new log that
+//! begins where the old one was sealed, and none of its messages is sent twice.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +13,11 @@ const FRAMES_MAX: usize = 2;
 /// The model and its size.
 #[derive(Clone, Debug)]
 pub struct History {
-    /// Messages in one log, at most.
+    /// The maximum number of messages in one log.
     pub messages: usize,
-    /// Messages ever made, at most.
+    /// The maximum number of messages ever created.
     pub made: u8,
-    /// What is wrong on purpose.
+    /// The planted fault, if any.
     pub fault: Option<Fault>,
 }
 
@@ -26,11 +26,11 @@ pub struct History {
 pub enum Fault {
     /// The destination compares offsets only.
     HeadNotCompared,
-    /// The restored log ships from offset 0: what the old one holds again.
+    /// The restored log is sent from offset 0, which repeats the old log's messages.
     RestoreShipsAgain,
-    /// A restore keeps the log id, and the link is told to believe it.
+    /// A restore keeps the log id, and the link is forced to accept it.
     RestoreKeepsLog,
-    /// A row that does not exist yet begins wherever the first frame says.
+    /// A new row begins at the offset of the first frame that arrives.
     RowBeginsAnywhere,
 }
 
@@ -41,7 +41,7 @@ struct Log {
     messages: Vec<u8>,
 }
 
-/// Offsets `[from, from + messages)` of a log, and everything before them, as its head.
+/// Consecutive messages of a log, with all earlier messages standing for the head.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Frame {
     log: usize,
@@ -49,16 +49,16 @@ pub struct Frame {
     messages: Vec<u8>,
 }
 
-/// Everything at one moment.
+/// The global state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct State {
     /// The origin's logs by log id.
     logs: Vec<Log>,
-    /// What a log held when its disks were rolled back.
+    /// The log's content before the rollback or restore.
     before: Option<Vec<u8>>,
     made: u8,
     frames: BTreeSet<Frame>,
-    /// The destination's coverage by log id: what it took, from the log's base on.
+    /// The destination's coverage by log id: the messages that it accepted, from the log's base on.
     rows: Vec<Option<Log>>,
     halted: bool,
 }
@@ -66,17 +66,17 @@ pub struct State {
 /// One step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// The newest log gets and commits a message that never was before.
+    /// The newest log appends and commits a unique message.
     Append,
-    /// The disks of a majority go back to an image with so many messages; nobody is told.
+    /// The disks of a majority are silently rolled back to an image with this many messages.
     RollBack(usize),
-    /// A backup with so many messages is restored as an operator should.
+    /// A backup with this many messages is restored by the documented procedure.
     Restore(usize),
-    /// So many messages of a log from an offset on are shipped.
+    /// A frame is sent: (log, first offset, message count).
     Ship(usize, usize, usize),
     /// The network loses a frame.
     Drop(Frame),
-    /// The destination applies a frame; the network may have kept a copy.
+    /// The destination applies a frame. The network may deliver it again.
     Deliver(Frame),
 }
 
@@ -93,7 +93,7 @@ impl History {
             return;
         }
         let base = if self.has(Fault::RestoreShipsAgain) { 0 } else { kept };
-        // Sealed there: the old log goes on to be shipped as far as the backup has it.
+        // The old log is sealed at the backup's end, and is still sent up to there.
         state.before = Some(std::mem::replace(&mut state.logs[old].messages, messages.clone()));
         state.logs.push(Log { base, messages });
         state.rows.push(None);
@@ -123,13 +123,13 @@ impl History {
 }
 
 impl State {
-    /// What a log held at some time.
+    /// Iterates over the histories that a log has had.
     fn histories(&self, log: usize) -> impl Iterator<Item = &[u8]> {
         let now = self.logs[log].messages.as_slice();
         std::iter::once(now).chain(self.before.as_deref().filter(|_| log == 0))
     }
 
-    /// GEO-1: what was taken of a log is a prefix of what that log held at one time.
+    /// GEO-1: the accepted messages of a log are a prefix of one of its histories.
     fn one_history(&self) -> bool {
         self.rows.iter().enumerate().all(|(log, row)| match row {
             None => true,
@@ -163,7 +163,7 @@ impl Model for History {
         if newest.messages.len() < self.messages && state.made < self.made {
             actions.push(Action::Append);
         }
-        // One disaster a schedule, of either kind.
+        // Each schedule has at most one rollback or restore.
         if state.before.is_none() {
             actions.extend((0..newest.messages.len()).map(Action::RollBack));
             actions.extend((0..=newest.messages.len()).map(Action::Restore));

@@ -1,27 +1,27 @@
-//! Ingest of one origin log: pipelined frames over a bad network into a log that applies later (GEO-1, GEO-3).
+//! A model of ingesting one origin log, with pipelined frames, a lossy network and deferred apply (GEO-1, GEO-3).
 //!
-//! The origin appends, commits and loses what it had not committed; retention removes what is committed. The shipper
-//! sends frames without waiting; frames are dropped, repeated and reordered, and so are the watermarks that come back.
-//! At the destination a frame is proposed to Raft first and decided when it is applied; a leader that dies may lose
-//! what it proposed. Either side may lose its memory at any time.
+//! The origin appends, commits and may lose its uncommitted tail; retention removes committed messages. The shipper
+//! sends frames without waiting. Frames and watermark replies are dropped, duplicated and reordered. The destination
+//! proposes a frame to Raft and decides on it when it is applied; a leader that fails may lose its proposals. Either
+//! side may lose its in-memory state at any time.
 
 use std::collections::BTreeSet;
 
 use stateright::{Model, Property};
 
-/// Frames that are on their way at most. More add schedules, not cases.
+/// The maximum number of frames in flight. More would add schedules, but no new cases.
 const FRAMES_MAX: usize = 2;
-/// Frames proposed and not applied yet, at most.
+/// The maximum number of frames proposed but not yet applied.
 const PROPOSED_MAX: usize = 2;
 
 /// The model and its size.
 #[derive(Clone, Debug)]
 pub struct Ingest {
-    /// Messages in the origin's log, at most.
+    /// The maximum number of messages in the origin's log.
     pub messages: u8,
-    /// Messages in a frame, at most.
+    /// The maximum number of messages per frame.
     pub frame: u8,
-    /// What is wrong on purpose.
+    /// The planted fault, if any.
     pub fault: Option<Fault>,
 }
 
@@ -30,37 +30,37 @@ pub struct Ingest {
 pub enum Fault {
     /// "At or below the highest offset seen means duplicate, above it means new": Apache Pulsar #26113.
     MaximumMeansDuplicate,
-    /// What continues is decided when a frame is proposed, from the leader's memory, and not looked at again.
+    /// Contiguity is checked only at proposal time, against the leader's in-memory state.
     DecidesAtProposal,
-    /// The shipper reads what is not committed.
+    /// The shipper reads uncommitted entries.
     ShipsUncommitted,
-    /// What was removed or is not for the destination is left out, and nothing says so.
+    /// Trimmed and filtered messages are left out without a skip.
     SkipsSilently,
-    /// The shipper goes on after what it sent last, whatever the destination says.
+    /// The shipper continues after its last frame, ignoring the destination's watermark.
     NeverResyncs,
-    /// What another region brought is shipped as the log's own: it arrives on two ways.
+    /// Messages from another region are sent as the log's own, so they arrive by two paths.
     ShipsElsewhere,
 }
 
 /// What the origin stored at an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Content {
-    /// One message, or another one that took its place after a crash.
+    /// A message for the destination. The number distinguishes one that replaced another after a crash.
     For(u8),
     /// A message whose region set does not name the destination.
     NotForHere,
-    /// A message that another region brought: part of this log, and of what this log ships no part.
+    /// A message from another region, which occupies an offset in this log but is not sent with it.
     Elsewhere,
 }
 
-/// What a frame says of an offset, and what the destination recorded.
+/// The content of one offset, in a frame or at the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Item {
     /// The message.
     Message(u8, u8),
     /// Not for the destination.
     Narrowed(u8),
-    /// In the origin's log from another region.
+    /// Replicated into the origin's log from another region.
     Elsewhere(u8),
     /// Removed before it could be shipped.
     Trimmed(u8),
@@ -84,7 +84,7 @@ pub struct Frame {
     items: Vec<Item>,
 }
 
-/// Everything at one moment.
+/// The global state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct State {
     log: Vec<Content>,
@@ -94,8 +94,8 @@ pub struct State {
     next: Option<u8>,
     frames: BTreeSet<Frame>,
     proposed: Vec<Frame>,
-    /// What the destination's leader believes, for the fault that trusts it.
-    believed: u8,
+    /// The watermark in the destination leader's memory, which only `DecidesAtProposal` uses.
+    leader_watermark: u8,
     stored: Vec<Item>,
     watermark: u8,
 }
@@ -111,25 +111,25 @@ impl Default for Content {
 pub enum Action {
     /// The origin appends; not committed yet.
     Append(Content),
-    /// The origin commits the first message that is not.
+    /// The origin commits its first uncommitted message.
     Commit,
-    /// The origin's leader dies, and what it had not committed is gone.
+    /// The origin's leader fails, and its uncommitted messages are lost.
     LoseTail,
     /// The origin's retention removes the oldest message, shipped or not.
     Trim,
-    /// The shipper loses its memory: crash, or the leader moved.
+    /// The shipper loses its state, by a crash or a leader change.
     ShipperRestarts,
-    /// The shipper hears a watermark, perhaps an old one.
+    /// The shipper receives a watermark, which may be stale.
     Resync(u8),
-    /// The shipper sends the next so many offsets.
+    /// The shipper sends a frame of this many offsets.
     Ship(u8),
     /// The network loses a frame.
     Drop(Frame),
-    /// The destination gets a frame; the network may have kept a copy.
+    /// The destination receives a frame. The network may deliver it again.
     Deliver(Frame),
-    /// The destination applies what it proposed first.
+    /// The destination applies its oldest proposal.
     Apply,
-    /// The destination's leader dies with its memory; so many proposals survive.
+    /// The destination's leader fails, and this many proposals survive.
     DestinationFails(usize),
 }
 
@@ -138,12 +138,12 @@ impl Ingest {
         self.fault == Some(fault)
     }
 
-    /// The frame that the shipper makes of `[from, to)`.
+    /// Builds the shipper's frame for `[from, to)`.
     fn read(&self, state: &State, from: u8, to: u8) -> Frame {
         let items = (from..to).map(|offset| match state.log[usize::from(offset)] {
             _ if offset < state.start => Item::Trimmed(offset),
             Content::NotForHere => Item::Narrowed(offset),
-            // It looks like any other message there.
+            // The destination cannot tell it from any other message.
             Content::Elsewhere if self.has(Fault::ShipsElsewhere) => Item::Message(offset, 0),
             Content::Elsewhere => Item::Elsewhere(offset),
             Content::For(message) => Item::Message(offset, message),
@@ -160,15 +160,15 @@ impl Ingest {
     /// A frame reaches the destination's leader.
     fn propose(&self, state: &mut State, frame: Frame) {
         if self.has(Fault::DecidesAtProposal) {
-            if frame.from != state.believed {
+            if frame.from != state.leader_watermark {
                 return;
             }
-            state.believed = frame.to;
+            state.leader_watermark = frame.to;
         }
         state.proposed.push(frame);
     }
 
-    /// The first proposal is applied: all of it, or nothing.
+    /// Applies the oldest proposal atomically.
     fn apply(&self, state: &mut State) {
         let frame = state.proposed.remove(0);
         let accepted = match self.fault {
@@ -182,13 +182,13 @@ impl Ingest {
         }
     }
 
-    /// With a good network and nobody failing, everything committed arrives.
+    /// Whether all committed messages arrive once the faults stop.
     fn heals(&self, state: &State) -> bool {
         let mut state = state.clone();
         while !state.proposed.is_empty() {
             self.apply(&mut state);
         }
-        state.believed = state.watermark;
+        state.leader_watermark = state.watermark;
         let from = match state.next {
             Some(next) if self.has(Fault::NeverResyncs) => next,
             _ => state.watermark,
@@ -247,7 +247,7 @@ impl Model for Ingest {
             }
         }
         if state.next.is_none() || !self.has(Fault::NeverResyncs) {
-            // Any watermark it ever had may arrive now: reports are repeated and reordered too.
+            // Any earlier watermark may arrive now, because replies are duplicated and reordered too.
             actions.extend((0..=state.watermark).map(Action::Resync));
         }
         actions.extend(state.frames.iter().cloned().map(Action::Drop));
@@ -286,7 +286,7 @@ impl Model for Ingest {
             Action::DestinationFails(survive) => {
                 state.proposed.truncate(survive);
                 if self.has(Fault::DecidesAtProposal) {
-                    state.believed = state.watermark;
+                    state.leader_watermark = state.watermark;
                 }
             }
         }

@@ -1,9 +1,8 @@
-//! The geo protocol as models that are explored exhaustively: every schedule of a few messages, none left out.
+//! Exhaustively checked models of the geo protocol, covering every schedule of a few messages.
 //!
-//! Each model is small: the fewest offsets, frames and regions at which its faults show. Each has planted faults,
-//! among them what other systems do, and exploration must find every one: a model in which nothing can go wrong
-//! proves nothing. What the models leave out (bytes, bounds, time, several origins) is checked on the code itself,
-//! in `geo/protocol`.
+//! Each model has the fewest offsets, frames and regions that expose its faults. Each has planted faults, some of them
+//! the behaviour of other systems, and exploration must find every one: a model that cannot fail proves nothing. What
+//! the models leave out (encoding, limits, time, several origins) is tested on the code itself, in `geo/protocol`.
 #![forbid(unsafe_code)]
 
 pub mod acks;

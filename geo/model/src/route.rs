@@ -1,7 +1,7 @@
-//! Changing the route of one (origin, destination): straight, or over a hop that may not have everything (GEO-1).
+//! A model of switching one route between the direct path and a hop that may lack messages (GEO-1).
 //!
-//! Every message is for the destination; some are not for the hop, whose own log then has a skip where they were. A
-//! message that is lost shows as a skip at the destination. Once the route leads over the hop, no message may omit it.
+//! Every message is for the destination. Some are not for the hop, whose log has skips in their place. A lost message
+//! shows as a skip at the destination. Once the route uses the hop, no message may omit it.
 
 use std::collections::BTreeSet;
 
@@ -12,33 +12,33 @@ const FRAMES_MAX: usize = 2;
 /// The model and its size.
 #[derive(Clone, Debug)]
 pub struct Route {
-    /// Messages, at most.
+    /// The maximum number of messages.
     pub messages: usize,
-    /// The last route epoch. Odd ones are straight, even ones lead over the hop.
+    /// The last route epoch. Odd epochs are direct, and even ones use the hop.
     pub epochs: u8,
-    /// What is wrong on purpose.
+    /// The planted fault, if any.
     pub fault: Option<Fault>,
 }
 
 /// A planted fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The epoch starts without waiting for what omits the new hop.
+    /// The epoch starts before the messages that omit the new hop have arrived.
     StartsEarly,
-    /// The place to wait for is taken before publishes that omit the hop are refused.
+    /// The barrier is recorded before publishes that omit the hop are refused.
     BarrierBeforeRule,
     /// The rule is lifted before the destination has left the hop.
     RelaxesEarly,
-    /// The destination takes frames of any upstream and epoch.
+    /// The destination accepts frames of any upstream and epoch.
     EpochNotCompared,
-    /// The destination knows its upstream, but not since which epoch. No fault, as exploration shows: the hop cannot
-    /// lack what is above the watermark at which its epoch started, and what is below is ignored.
+    /// The destination checks the upstream but not the epoch. Exploration shows that this is safe: the hop has
+    /// everything above the watermark at which its epoch started, and frames below it are ignored.
     UpstreamOnly,
     /// Publishes that omit the hop are accepted all the time.
     PublishUnchecked,
 }
 
-/// Who ships to the destination.
+/// The region that sends to the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Upstream {
     /// The origin itself.
@@ -47,12 +47,12 @@ pub enum Upstream {
     Hop,
 }
 
-/// What a region has of an offset.
+/// A region's content at one offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Item {
     /// The message.
     Message,
-    /// Nothing: it was not for that region, or not for its upstream.
+    /// A skip: the message was not for that region, or not for its upstream.
     Skip,
 }
 
@@ -65,20 +65,20 @@ pub struct Frame {
     items: Vec<Item>,
 }
 
-/// Everything at one moment.
+/// The global state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct State {
     /// By offset: whether the region set omits the hop.
     omits: Vec<bool>,
     /// Publishes that omit the hop are refused.
     rule: bool,
-    /// A change to the hop is under way, and waits until the destination's watermark is here.
+    /// Set during a change to the hop: the offset that the destination's watermark must reach.
     barrier: Option<usize>,
     hop: Vec<Item>,
     destination: Vec<Item>,
     epoch: u8,
-    /// The route epoch that each upstream believes to be in force.
-    believed: [u8; 2],
+    /// The latest route epoch that each upstream knows.
+    known_epochs: [u8; 2],
     frames: BTreeSet<Frame>,
 }
 
@@ -87,25 +87,25 @@ pub struct State {
 pub enum Action {
     /// A message is published; whether its set omits the hop.
     Publish(bool),
-    /// The hop takes the next offset from the origin.
+    /// The hop receives the next offset from the origin.
     HopTakes,
-    /// The change to the hop begins: the place to wait for is taken, and the rule set.
+    /// The change to the hop begins: the barrier is recorded and the publish rule is set.
     Announce,
-    /// For the fault: the rule alone.
+    /// The publish rule is set in a separate step, which only happens with a planted fault.
     SetRule,
     /// The destination starts the epoch that leads over the hop.
     StartOverHop,
-    /// The destination starts the epoch that leads straight again.
+    /// The destination starts the epoch that is direct again.
     StartStraight,
     /// Publishes may omit the hop again.
     Relax,
-    /// An upstream hears of the epoch in force.
+    /// An upstream learns the current epoch.
     Learn(Upstream),
-    /// An upstream ships so many offsets from a watermark that the destination has or had.
+    /// An upstream sends a frame from a current or earlier watermark: (upstream, first offset, count).
     Ship(Upstream, usize, usize),
     /// The network loses a frame.
     Drop(Frame),
-    /// The destination applies a frame; the network may have kept a copy.
+    /// The destination applies a frame. The network may deliver it again.
     Deliver(Frame),
 }
 
@@ -140,7 +140,7 @@ impl Route {
 
     fn ships(&self, state: &State, actions: &mut Vec<Action>) {
         for upstream in [Upstream::Origin, Upstream::Hop] {
-            if leads_over(state.believed[upstream as usize]) != upstream {
+            if leads_over(state.known_epochs[upstream as usize]) != upstream {
                 continue;
             }
             let end = state.available(upstream);
@@ -162,7 +162,7 @@ impl Route {
         }
     }
 
-    /// With everybody told and a good network, all messages arrive.
+    /// Whether all messages arrive once every region knows the route and the faults stop.
     fn heals(&self, state: &State) -> bool {
         let mut state = state.clone();
         while state.hop.len() < state.omits.len() {
@@ -209,7 +209,7 @@ impl Model for Route {
             hop: Vec::new(),
             destination: Vec::new(),
             epoch: 1,
-            believed: [1, 1],
+            known_epochs: [1, 1],
             frames: BTreeSet::new(),
         }]
     }
@@ -247,9 +247,9 @@ impl Model for Route {
             Action::StartOverHop => (state.epoch, state.barrier) = (state.epoch + 1, None),
             Action::StartStraight => state.epoch += 1,
             Action::Relax => state.rule = false,
-            Action::Learn(upstream) => state.believed[upstream as usize] = state.epoch,
+            Action::Learn(upstream) => state.known_epochs[upstream as usize] = state.epoch,
             Action::Ship(upstream, from, count) => {
-                let epoch = state.believed[upstream as usize];
+                let epoch = state.known_epochs[upstream as usize];
                 let frame = state.read(upstream, epoch, from, count);
                 state.frames.insert(frame);
             }

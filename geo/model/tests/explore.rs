@@ -1,4 +1,4 @@
-//! Every model is explored to its end; every planted fault is found on the way (GEO-1, GEO-2, GEO-3, GEO-4).
+//! Explores every model completely, and checks that every planted fault is found (GEO-1, GEO-2, GEO-3, GEO-4).
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -10,7 +10,7 @@ use meridian_geo_model::ingest::{self, Ingest};
 use meridian_geo_model::route::{self, Route};
 use stateright::Model;
 
-/// Explores a model that is right: nothing is broken, and what should be possible is.
+/// Explores a correct model: no property is violated, and every reachability property is met.
 fn holds<M>(name: &str, model: M)
 where
     M: Model + Send + Sync + 'static,
@@ -23,7 +23,7 @@ where
     assert!(found.never.is_empty(), "{name}: never {:?}", found.never);
 }
 
-/// Explores a model with a fault: some property breaks, and the shortest way there is printed.
+/// Explores a model with a fault: some property must be violated, and the shortest counterexample is printed.
 fn breaks<M, F: Debug>(name: &str, fault: F, model: M)
 where
     M: Model + Send + Sync + 'static,
@@ -69,7 +69,7 @@ fn a_route_changes_without_losing_what_omits_the_hop() {
     }
 }
 
-/// Why the epoch is compared although it need not be: so that a refusal can name what is wrong.
+/// The epoch check is not needed for safety. It exists so that a refusal can name the cause.
 #[test]
 fn an_older_frame_of_the_same_upstream_does_no_harm() {
     holds("route, upstream compared alone", Route { fault: Some(route::Fault::UpstreamOnly), ..ROUTE });

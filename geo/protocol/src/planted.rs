@@ -1,6 +1,6 @@
-//! Faults planted on purpose, so that the tests can prove that they would see them.
+//! Planted faults, which show that the tests can detect protocol bugs.
 //!
-//! In a release build nothing of this is compiled: `planted!` is the constant `false`.
+//! None of this is compiled into a release build, where `planted!` is the constant `false`.
 
 #[cfg(any(test, debug_assertions))]
 mod switch {
@@ -9,47 +9,47 @@ mod switch {
     /// A fault in the protocol.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum Mutant {
-        /// What lies above the watermark is accepted, gap or not: Apache Pulsar #26113.
+        /// Any frame above the watermark is accepted, even after a gap: Apache Pulsar #26113.
         MaximumMeansDuplicate,
         /// Heads are not compared.
         HeadNotCompared,
-        /// A link that diverged goes on.
+        /// A link continues after a divergence.
         HaltForgotten,
-        /// Frames of any upstream and epoch are taken.
+        /// Frames of any upstream and epoch are accepted.
         RouteNotCompared,
-        /// The ingress does not look at residency.
+        /// The receiver does not check residency.
         ResidencyUnchecked,
         /// Skips are passed over, but not recorded.
         SkipsNotRecorded,
-        /// The exit ships what is not for the destination.
+        /// The sender sends batches that it should skip.
         ShipsNarrowed,
         /// A refusal does not move the shipper back.
         RefusalIgnored,
-        /// What arrives for an earlier session is taken for news.
-        OldSessionBelieved,
-        /// Skips with different reasons become one.
+        /// Replies to an earlier session are accepted.
+        OldSessionAccepted,
+        /// Skips with different reasons are merged.
         MergesReasons,
-        /// A shipper whose head is gone says nothing of it.
+        /// A shipper that no longer has the head still marks its skip as verified.
         SkipAlwaysVerified,
-        /// The window is not looked at.
+        /// The window limit is ignored.
         WindowUnbounded,
-        /// A route starts before what omits its hop has passed.
+        /// A route epoch starts before the watermark reaches the barrier.
         BarrierIgnored,
-        /// A log that was closed is taken from as before.
+        /// A closed log still accepts frames.
         ClosedIsOpen,
         /// Acks: a lower epoch is joined.
         JoinsLowerEpoch,
         /// Acks: a higher epoch is joined to the lower one's acks.
         KeepsLowerSet,
-        /// Acks: a part of a higher epoch is taken for all of it.
+        /// Acks: a delta of a higher epoch is adopted as the full state.
         AdoptsPart,
         /// Acks: epochs are compared by counter alone.
         CounterOnly,
-        /// Acks: what was skipped is acked by a cumulative ack.
+        /// Acks: a cumulative ack covers skipped offsets.
         CumulativeCoversSkips,
         /// Acks: a region that is not active acks.
         PassiveAcks,
-        /// Acks: the digest does not cover holes.
+        /// Acks: the digest covers only a prefix of the state.
         DigestOfEnds,
     }
 
@@ -64,7 +64,7 @@ mod switch {
             Mutant::SkipsNotRecorded,
             Mutant::ShipsNarrowed,
             Mutant::RefusalIgnored,
-            Mutant::OldSessionBelieved,
+            Mutant::OldSessionAccepted,
             Mutant::MergesReasons,
             Mutant::SkipAlwaysVerified,
             Mutant::WindowUnbounded,
@@ -88,7 +88,7 @@ mod switch {
         static PLANTED: Cell<Option<Mutant>> = const { Cell::new(None) };
     }
 
-    /// Runs `work` on this thread with the fault planted, and takes it out again.
+    /// Runs `work` on this thread with the fault planted, then removes the fault.
     pub fn with_mutant<T>(mutant: Mutant, work: impl FnOnce() -> T) -> T {
         struct TakeOut;
         impl Drop for TakeOut {

@@ -1,11 +1,11 @@
-//! Little-endian reading that checks every length. What it reads from may come from another region.
+//! A bounds-checked little-endian reader for untrusted input from other regions.
 
 use meridian_model::Offset;
 
-/// More than any offset, count or epoch ever gets to: sums of two of them do not overflow.
+/// An exclusive bound on offsets, counts and epochs, low enough that adding two of them cannot overflow.
 const COUNT_MAX: u64 = u64::MAX / 4;
 
-/// The bytes ended before the field did, went on after the last one, or cannot be what the field says.
+/// The input is truncated, has trailing bytes or contains an invalid value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OutOfBytes;
 
@@ -23,7 +23,7 @@ impl<'a> Reader<'a> {
         self.rest.len()
     }
 
-    /// What was not read.
+    /// Returns the unread bytes.
     pub(crate) fn rest(self) -> &'a [u8] {
         self.rest
     }
@@ -52,7 +52,7 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// A number that something was counted up to.
+    /// Reads a counter, which must be below `COUNT_MAX`.
     pub(crate) fn count(&mut self) -> Result<u64, OutOfBytes> {
         self.u64().and_then(|count| if count < COUNT_MAX { Ok(count) } else { Err(OutOfBytes) })
     }
@@ -61,7 +61,7 @@ impl<'a> Reader<'a> {
         self.count().map(Offset)
     }
 
-    /// Whatever takes its bytes off the front.
+    /// Runs a decoder that consumes bytes from the front.
     pub(crate) fn take<T>(&mut self, read: impl FnOnce(&mut &'a [u8]) -> Option<T>) -> Result<T, OutOfBytes> {
         read(&mut self.rest).ok_or(OutOfBytes)
     }
@@ -75,7 +75,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// That nothing is left.
+    /// Checks that all input has been consumed.
     pub(crate) fn end(self) -> Result<(), OutOfBytes> {
         if self.rest.is_empty() { Ok(()) } else { Err(OutOfBytes) }
     }

@@ -1,4 +1,4 @@
-//! The ways a promise can be broken, each with the name it is known by.
+//! The kinds of anomaly, with their names in reports.
 
 use std::fmt;
 

@@ -1,8 +1,8 @@
 //! CTL-1: metadata operations are linearizable.
 //!
-//! Two checkers that share nothing but the history. The first believes the Raft indexes and replays the
-//! answers in their order, then sweeps real time for answers that contradict it. The second ignores the
-//! indexes and searches, name by name, for any legal order. Names must not exist before the history begins.
+//! Two independent checkers read the history. The first trusts the Raft indexes, replays the responses in index order,
+//! and then looks for responses that contradict real time. The second ignores the indexes and searches for a legal
+//! order, one name at a time. Names must not exist before the history begins.
 
 use crate::{ctl1_replay, ctl1_search, findings::Findings, index::Index, options::Options};
 

@@ -1,7 +1,7 @@
-//! CTL-1 by replay: answers in the order of their Raft indexes, and that order against real time.
+//! Checks CTL-1 by replaying responses in Raft index order and comparing that order with real time.
 //!
-//! A write whose outcome is unknown has no index. It is taken as possible, any number of times, at every
-//! index above what had been answered when it was sent: generous, so that nothing correct is called wrong.
+//! A write with an unknown outcome has no index. It is treated as possible, any number of times, at every index above
+//! the highest one answered when it was sent. This is permissive, so that a correct history never fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -166,8 +166,9 @@ impl<'a> Replay<'a> {
         let listed: BTreeSet<&str> = listed.iter().map(String::as_str).collect();
         let known: Vec<&'a str> = self.held.keys().copied().collect();
         for name in listed.iter().filter(|name| !known.contains(name) || !name.starts_with(&step.call.key)) {
-            findings
-                .flag(AnomalyKind::WrongAnswer, name, &[step.op.id], || "listed, but never made".to_owned());
+            findings.flag(AnomalyKind::WrongAnswer, name, &[step.op.id], || {
+                "listed, but never created".to_owned()
+            });
         }
         for name in known.into_iter().filter(|name| name.starts_with(&step.call.key)) {
             let present = listed.contains(name);

@@ -1,4 +1,4 @@
-//! CTL-1 by search: for each name, some order of its operations that respects real time explains all answers.
+//! Checks CTL-1 by searching, for each name, for an order that respects real time and explains all responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
-//! Exactly once, in order per key: what a demonstration claims, judged on what it read back.
+//! Checks exactly-once storage and per-key order, for the demo.
 //!
-//! No times, no offsets: a list of what was published, and for each replica a list of what it returned.
+//! It uses no times or offsets, only the list of published records and the list that each replica returned.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},

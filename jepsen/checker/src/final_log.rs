@@ -1,4 +1,4 @@
-//! The log one replica ended with, as its last scan showed it.
+//! A replica's final log, from its last scan.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! What one promise's check gathers before it is settled into a verdict.
+//! The evidence that one guarantee's check collects, from which its verdict follows.
 
 use std::collections::BTreeMap;
 

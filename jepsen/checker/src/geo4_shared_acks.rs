@@ -1,7 +1,8 @@
-//! GEO-4: what is acked in one region is acked in every other one, holes included, and nothing else is.
+//! GEO-4: every ack in one region, individual acks included, reaches all others, and nothing else is acked there.
 //!
-//! Judged on the story of one subscription that regions share: what consumers were given and acked, in the order in which
-//! they recorded it, when the regions were seen to know the same, and where everything that was left had been given out.
+//! The input is the history of one replicated subscription: the deliveries and acks in the order that consumers
+//! recorded them, the points where the regions had converged, and the regions where the remaining messages were
+//! drained.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -74,7 +75,7 @@ impl fmt::Display for SharedFault {
             Self::CursorDivergence { region, message } => {
                 write!(
                     f,
-                    "cursor-divergence: {message} came again in {region}, though its ack was known there"
+                    "cursor-divergence: {message} was redelivered in {region}, though its ack was known there"
                 )
             }
             Self::Phantom { message } => write!(f, "phantom: {message} was never published"),
@@ -111,7 +112,7 @@ impl fmt::Display for SharedReport {
         let Self { published, acked, takeovers, drained, again, faults } = self;
         let judged =
             format!("{acked} of {published} acked, {takeovers} takeovers, {drained} regions drained");
-        writeln!(f, "{judged}, {again} came again from in flight: {} faults", faults.len())?;
+        writeln!(f, "{judged}, {again} redelivered with an ack in flight: {} faults", faults.len())?;
         faults.iter().try_for_each(|fault| writeln!(f, "  {fault}"))
     }
 }

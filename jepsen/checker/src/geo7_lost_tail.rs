@@ -1,8 +1,8 @@
-//! GEO-7: when a region is lost, what of it is missing elsewhere is told, and since when that is not known.
+//! GEO-7: when a region is lost, the survivors report which messages are missing and from when that is unknown.
 //!
-//! Judged on what a surviving region said when the other one was given up, and on what that one had acked: each of its messages
-//! is in the survivor, in the tail that was told, or younger than the last word. Once the region is back its log tells whether
-//! the tail ever was.
+//! The input is a survivor's report at the time the other region was given up, and that region's acked messages. Each
+//! must be in the survivor, in the reported tail, or newer than the last contact. If the region returns, its log shows
+//! whether the reported tail existed.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -65,15 +65,15 @@ impl fmt::Display for TailFault {
         match self {
             Self::RpoWrong { message: AckedThere { partition, offset, at_ms }, end } => write!(
                 f,
-                "rpo-wrong: offset {offset} of partition {partition}, acked at {at_ms} ms, is missing; the tail was said to end at {end}"
+                "rpo-wrong: offset {offset} of partition {partition}, acked at {at_ms} ms, is missing; the reported tail ends at {end}"
             ),
             Self::TailTooLong { partition, end, real_end } => {
                 write!(
                     f,
-                    "tail-too-long: partition {partition} ended at {real_end}, and was said to end at {end}"
+                    "tail-too-long: partition {partition} ended at {real_end}, but its reported end was {end}"
                 )
             }
-            Self::Untold { partition } => write!(f, "untold: nothing was said of partition {partition}"),
+            Self::Untold { partition } => write!(f, "untold: nothing was reported for partition {partition}"),
         }
     }
 }
@@ -85,7 +85,7 @@ pub struct TailReport {
     pub arrived: u64,
     /// In the tail that was told.
     pub known: u64,
-    /// Acked after the last word.
+    /// Acked after the last contact.
     pub unknown: u64,
     /// Everything that is wrong.
     pub faults: Vec<TailFault>,
@@ -103,7 +103,7 @@ impl fmt::Display for TailReport {
         let Self { arrived, known, unknown, faults } = self;
         writeln!(
             f,
-            "{arrived} arrived, {known} known to be missing, {unknown} after the last word: {} faults",
+            "{arrived} arrived, {known} known to be missing, {unknown} after the last contact: {} faults",
             faults.len()
         )?;
         faults.iter().take(10).try_for_each(|fault| writeln!(f, "  {fault}"))

@@ -1,4 +1,4 @@
-//! The history sorted into what each promise needs: partitions, openings, metadata, faults.
+//! Indexes a history by partition, producer opening, metadata operation and fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 

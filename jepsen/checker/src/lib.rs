@@ -1,17 +1,17 @@
-//! Decides from a history alone whether the log and the metadata kept their promises.
+//! Checks from a history alone whether the log, the metadata and subscriptions kept their guarantees.
 //!
-//! [`check`] is a pure function from a [`History`] to a [`Report`]: one verdict per numbered promise, the
-//! anomalies by name, and counts of what was looked at. A log is its own witness, so every LOG promise is
-//! decided by sorting, in O(n log n); a search (WGL, from `porcupine-rs`) runs beside it, on small partitions
-//! whole, on others window by window, and per key on metadata, as a second opinion by other means.
-//! Subscriptions are decided by sorting too: from what consumers were given and said, and when.
+//! [`check`] is a pure function from a [`History`] to a [`Report`]: a verdict for each numbered guarantee, the
+//! anomalies by name, and counts of what was examined. Offsets give the order of a log, so every LOG guarantee is
+//! checked by sorting, in O(n log n). A linearizability search (WGL, from `porcupine-rs`) gives an independent second
+//! result. It covers small partitions whole, larger ones in windows, and metadata per key. Subscriptions are also
+//! checked by sorting, from the consumers' deliveries and acks and their times.
 //!
-//! Three rules keep the verdicts honest. What was not examined is not a pass. A search that ran out of time
-//! is `unknown`, and `unknown` is not a pass. And no rule here may call a correct system wrong: where a
-//! history leaves room for doubt, the doubt is resolved in the system's favour or reported as such.
+//! Three rules apply to verdicts. A guarantee that was not exercised does not pass. A search that times out is
+//! `unknown`, which is not a pass. No check may fail a correct system: an ambiguous history is resolved in the system's
+//! favour or reported as unknown.
 //!
-//! One promise, one file. Deliberately absent: liveness bounds (the harness owns its deadlines) and every
-//! promise about regions and tenants.
+//! Each guarantee has its own file. Liveness bounds are left to the harness, and [`check`] covers no guarantee about
+//! regions or tenants.
 
 mod anomaly;
 mod ctl1_linearizable;

@@ -1,8 +1,8 @@
 //! LOG-1: an acked message is durable.
 //!
-//! Every message of every `ok` publish, at or above the final log start, is in the final log at the offset
-//! its ack named. The final log is what the replicas' last scans hold between them: a message that one of
-//! them has is not lost (that another lacks it is LOG-2's business).
+//! Every message of every `ok` publish, at or above the final log start, is in the final log at the offset in its ack.
+//! The final log is the union of the replicas' last scans: a message that one replica has is not lost. LOG-2 reports a
+//! replica that lacks it.
 
 use crate::{
     anomaly::AnomalyKind,

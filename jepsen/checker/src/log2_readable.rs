@@ -1,7 +1,7 @@
-//! LOG-2: an acked message becomes readable, on every replica, within the time the harness grants after heal.
+//! LOG-2: an acked message becomes readable on every replica within the time that the harness allows after healing.
 //!
-//! The harness scans each replica until it has converged or the time is up; its last `ok` scan is what the
-//! replica shows. A scan that began before the last heal ended shows nothing.
+//! The harness scans each replica until it converges or the time is up, and its last `ok` scan counts. A scan that
+//! began before the last heal ended is ignored.
 
 use std::collections::BTreeSet;
 

@@ -25,7 +25,7 @@ fn judge(view: &PartitionView<'_>, op: &Op, seen: &Seen, findings: &mut Findings
     }
     let Some(message) = view.messages.get(&seen.id) else {
         findings.flag(AnomalyKind::Phantom, place, &[op.id], || {
-            format!("{} was read at {}, but nobody sent it here", seen.id, seen.offset)
+            format!("{} was read at {}, but was never sent to this partition", seen.id, seen.offset)
         });
         return;
     };

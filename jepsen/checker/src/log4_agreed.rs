@@ -1,6 +1,6 @@
-//! LOG-4: one offset holds one message on every replica, at all times, and one chain head.
+//! LOG-4: at each offset, all replicas always have the same message and the same chain head.
 //!
-//! Acks count as sightings: they too say which message is at which offset.
+//! Acks count as observations, because they also map a message to an offset.
 
 use meridian_history::{MessageId, OpId};
 

@@ -1,8 +1,8 @@
-//! LOG-5: a sequenced producer's message is stored once, in its order, with none passed over.
+//! LOG-5: a sequenced producer's messages are stored once, in order and without gaps.
 //!
-//! Judged per producer, epoch and partition over what the offsets are known to hold. Offsets that nobody
-//! saw (trimmed before they were read) may hold anything: a sequence is passed over only if the unseen
-//! offsets before it are too few to hold what is missing.
+//! The check runs per producer, epoch and partition over the observed offsets. Offsets that were trimmed before anyone
+//! read them may hold anything, so a gap is reported only if there are too few unobserved offsets to hold the missing
+//! messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,7 +78,7 @@ fn find_disorder(view: &PartitionView<'_>, findings: &mut Findings) {
         let unseen = (offset - progress.from) - (known - progress.known_before);
         if missing > unseen {
             findings.flag(AnomalyKind::SeqGap, &view.name, &ops, || {
-                format!("{id} is at {offset}, but {missing} sequences from {} on are nowhere", progress.next)
+                format!("{id} is at {offset}, but {missing} sequences from {} on are missing", progress.next)
             });
         }
         *progress =

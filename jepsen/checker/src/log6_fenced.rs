@@ -1,9 +1,9 @@
 //! LOG-6: a fenced producer writes nothing after its successor.
 //!
-//! When opening a producer returns, its fence is committed on every partition of the topic. Three signs of
-//! a write past it: a lower epoch above a higher one in the log; a message of a lower epoch that was first
-//! sent after the opening had returned; and one above any message that was sent after the opening had
-//! returned. Besides, no epoch is given twice or out of order.
+//! When opening a producer returns, its fence is committed on every partition of the topic. Three things show a write
+//! past the fence: a lower epoch above a higher one in the log; a message of a lower epoch that was first sent after
+//! the opening returned; and one stored above any message that was sent after the opening returned. Also, no epoch may
+//! be assigned twice or out of order.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -73,7 +73,7 @@ fn check_ends(view: &PartitionView<'_>, known: &[Known], findings: &mut Findings
         let Some(before) = known_before(known, op.invoke_ns) else { continue };
         if end < before.end {
             findings.flag(AnomalyKind::StaleEnd, &view.name, &[before.op, op.id], || {
-                format!("the end was said to be {end}, after the log was known to reach {}", before.end)
+                format!("the end was reported as {end}, after the log was known to reach {}", before.end)
             });
         }
     }

@@ -1,7 +1,7 @@
-//! LOG-8: a reading session sees offsets in order, without gaps other than the skips it is told of.
+//! LOG-8: a read session sees offsets in order, with no gaps except reported skips.
 //!
-//! A session begins at the `from` of its first read; what it is owed next follows from what it has seen and
-//! been told. Every final scan is a session of its own, from log start to end.
+//! A session begins at the `from` of its first read. Its next expected offset follows from the messages and skips it
+//! has received. Every final scan is a separate session from the log start to the end.
 
 use std::collections::BTreeMap;
 
@@ -96,7 +96,7 @@ impl Reader<'_, '_> {
         }
         if covered < to {
             findings.flag(AnomalyKind::PollSkip, &self.view.name, &[op], || {
-                format!("went from {due} to {to}, and {covered} was skipped without a word")
+                format!("went from {due} to {to}, and {covered} was skipped silently")
             });
         } else {
             findings.count("offsets in reported skips", to - due);

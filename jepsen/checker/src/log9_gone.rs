@@ -31,7 +31,7 @@ pub(crate) fn check(index: &Index<'_>) -> Findings {
         }
         for (op, call) in view.starts.iter().filter(|(op, _)| op.is_ok()) {
             let floor = floors.before(call.node.as_deref(), op);
-            judge(view, op, call.start, floor, "said to be the log start", &mut findings);
+            judge(view, op, call.start, floor, "reported as the log start", &mut findings);
         }
         check_scans(view, &floors, &mut findings);
     }

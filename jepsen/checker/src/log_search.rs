@@ -1,9 +1,8 @@
-//! LOG once more, by search: an append-only log explains every answer in some order that respects real time.
+//! Checks LOG-3 to LOG-7 by searching for an order that respects real time and fits an append-only log.
 //!
-//! The second opinion on LOG-3 to LOG-7. It takes nothing from the checks by sorting: it knows acks, reads
-//! and ends only as steps of a model. Partitions too large to search whole are searched window by window
-//! (`log_windows.rs`); those with at-least-once producers, whose retries may be stored twice, are left to the
-//! other checks and counted as such.
+//! This is independent of the checks by sorting: acks, reads and end offsets are only steps of a model. Partitions too
+//! large to search whole are searched in windows (`log_windows.rs`). Partitions with at-least-once producers, whose
+//! retries may be stored twice, are counted and left to the other checks.
 
 use std::{
     collections::HashMap,

@@ -1,12 +1,12 @@
-//! The search for a legal order where a partition is too large to be searched whole: window by window.
+//! Searches for a legal order in windows, for partitions too large to search whole.
 //!
-//! A window is a run of neighbouring batches in the log. What happened within it is a history of its own: its
-//! appends, the part of each read that lies in it, and the ends within it, on a log that begins empty at its first
-//! offset. If the whole has a legal order then so has each window, for leaving operations out of a legal order
-//! keeps it legal. So a window without one is a violation; that all have one does not say that the whole has.
+//! A window is a run of adjacent batches in the log. Its appends, the parts of reads inside it and the end offsets
+//! inside it form a history on a log that starts empty at the window's first offset. Removing operations from a legal
+//! order keeps it legal, so a window without a legal order is a violation. The converse does not hold: every window may
+//! have one while the whole history has none.
 //!
-//! Windows overlap, and cover only offsets that some batch accounts for. Where nobody knows what an offset held,
-//! as when retention removed it unseen, a window ends.
+//! Windows overlap, and cover only offsets of known batches. A window ends at an offset with unknown contents, such as
+//! one that retention removed before it was read.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -157,7 +157,7 @@ fn accuse_strays(
         let outside = end > 0 && run_of(end).is_none_or(|(_, to)| end > to);
         if (outside && unplaced == 0) || end > most {
             findings.flag(AnomalyKind::NoLegalOrder, &view.name, &[op.id], || {
-                format!("the log was said to end at {end}, where no append ended")
+                format!("the log end was reported as {end}, where no append ended")
             });
         }
     }

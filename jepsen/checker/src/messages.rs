@@ -1,4 +1,4 @@
-//! Every message ever handed to a partition, with the fate of all attempts to send it.
+//! Every message sent to a partition, with the outcomes of all attempts to send it.
 
 use std::collections::HashMap;
 
@@ -49,7 +49,7 @@ impl<'a> Messages<'a> {
             let message = &mut self.all[known];
             message.failed &= failed;
             if message.crc != sent.crc || message.sequenced != call.sequenced {
-                complaints.push(format!("op {}: {} was sent again as something else", op.id, sent.id));
+                complaints.push(format!("op {}: {} was resent with different contents", op.id, sent.id));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What a run must have exercised, and how long a search may take.
+//! The guarantees that a run must exercise, and the time limits of searches.
 
 use std::{collections::BTreeSet, time::Duration};
 

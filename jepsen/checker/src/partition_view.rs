@@ -1,4 +1,4 @@
-//! One partition as the history shows it: attempts, sightings, positions, and the log they add up to.
+//! One partition's part of the history: attempts, observations, positions, and the log that they imply.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The promises this checker decides, by number.
+//! The numbered guarantees that this checker covers.
 
 use std::{fmt, str::FromStr};
 
@@ -106,7 +106,7 @@ impl FromStr for Promise {
         let found = Self::ALL.into_iter().find(|promise| promise.code().eq_ignore_ascii_case(text));
         found.ok_or_else(|| {
             let known: Vec<&str> = Self::ALL.iter().map(|promise| promise.code()).collect();
-            format!("no promise {text:?}; there are {}", known.join(", "))
+            format!("unknown guarantee {text:?}; expected one of {}", known.join(", "))
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The report: a verdict per promise, and what it rests on.
+//! The report: a verdict for each guarantee, with its evidence.
 
 use std::{collections::BTreeMap, fmt};
 

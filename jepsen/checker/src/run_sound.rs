@@ -1,4 +1,4 @@
-//! RUN: a history is worth judging only if it is whole, well-formed, and its faults took effect.
+//! RUN: the history is complete and well-formed, and its faults took effect.
 
 use std::collections::BTreeMap;
 

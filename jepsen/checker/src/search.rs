@@ -1,4 +1,4 @@
-//! The budget of the searches: a time for each and a time for all; running out is never a yes.
+//! Time budgets for each search and for all together; a timeout is never a pass.
 
 use std::time::{Duration, Instant};
 

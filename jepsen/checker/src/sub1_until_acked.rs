@@ -1,16 +1,14 @@
 //! SUB-1: every message is delivered to each subscription until it is acked.
 //!
-//! Judged in the end: after a drain, and by what is said to be settled. A message that belongs to the
-//! subscription and was left behind, or settled, although no ack can have covered it, is `undelivered`; a
-//! confirmed ack that is not among what is settled is an `ack-hole`. An ack of unknown outcome may have
-//! happened, so it explains both that a message is settled and that it is not.
+//! The check uses the final drain and the reported settled state. A message of the subscription that the drain missed,
+//! or that is settled although no ack can have covered it, is `undelivered`. A confirmed ack that is not in the settled
+//! state is an `ack-hole`. An ack with an unknown outcome allows the message to be settled or not.
 //!
-//! Excused: what may have expired, what is in the dead-letter topic, what retention was allowed to drop, what
-//! a seek may have passed over, delayed messages that were not due. Acks from before a seek that led to or
-//! below a message count no longer.
+//! Exempt are messages that may have expired, are in the dead-letter topic, may have been dropped by retention or
+//! skipped by a seek, or are delayed and not yet due. An ack no longer counts after a seek to or below its message.
 //!
-//! Not seen here: which consumer should have got a message and how soon; messages nobody knows the offset
-//! of; in a subscription that began at the end or at a time, messages from before it that nobody got.
+//! Not checked: which consumer should get a message and how soon; messages with unknown offsets; and, for a
+//! subscription that started at the end or at a time, earlier messages that no consumer received.
 
 use std::collections::HashSet;
 
@@ -69,7 +67,7 @@ impl End<'_, '_> {
             findings.doubt(format!("{}: never drained after the last heal", self.lane.name));
         }
         if self.last.is_none() && !self.acks.confirmed.is_empty() {
-            findings.doubt(format!("{}: nobody asked what is settled in the end", self.lane.name));
+            findings.doubt(format!("{}: the final settled state was not queried", self.lane.name));
         }
         for (offset, stored) in owed {
             if !self.acks_missing(offset) {
@@ -85,7 +83,7 @@ impl End<'_, '_> {
         let rules = self.subscription.rules();
         let read = self.subscription.dead.iter().any(|(op, _)| op.is_ok());
         if rules.is_some_and(|rules| rules.attempts_max.is_some()) && !read {
-            findings.doubt(format!("{}: nobody read its dead letters to their end", self.lane.name));
+            findings.doubt(format!("{}: its dead-letter topic was not read to the end", self.lane.name));
             return;
         }
         findings.flag(AnomalyKind::Undelivered, &self.lane.name, &[op], || {

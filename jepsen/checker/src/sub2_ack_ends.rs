@@ -1,12 +1,12 @@
 //! SUB-2: a durable ack ends redelivery, until a seek.
 //!
-//! A delivery is wrong if its message's ack was confirmed before the consumer asked for it, or if the ack's
-//! entry comes before the one with which its dispatch began: that leader had applied the ack. The second
-//! needs no clock, and holds across leaders however long a message was on its way.
+//! A delivery is wrong if its message's ack was confirmed before the consumer requested it, or if the ack's entry
+//! precedes the entry that began its dispatch epoch, so that the leader had applied the ack. The second test needs no
+//! clock and holds across leaders, however long a message was in flight.
 //!
-//! An ack of unknown outcome forbids nothing. A message that was under way when its ack was confirmed is no
-//! redelivery; so one that is wrongly sent on credit granted before the ack is seen only by its epoch. And
-//! a redelivery to a consumer that crashed before it recorded it is in no history.
+//! An ack with an unknown outcome forbids nothing. A message in flight when its ack was confirmed is not a redelivery,
+//! so one wrongly sent on credit granted before the ack is detected only by its epoch. A redelivery to a consumer that
+//! crashed before recording it is not in the history.
 
 use std::collections::BTreeMap;
 
@@ -78,7 +78,7 @@ fn judge(lane: &Lane<'_>, handed: &Handed<'_>, ends: &Ends<'_>, findings: &mut F
         if !sought {
             let ops = [ack.op.id, asked.id];
             findings.flag(AnomalyKind::RedeliveredAfterAck, &lane.name, &ops, || {
-                format!("{} came to {} again: its ack was confirmed {how}", what.offset, handed.consumer)
+                format!("{} was redelivered to {}: its ack was confirmed {how}", what.offset, handed.consumer)
             });
             return;
         }

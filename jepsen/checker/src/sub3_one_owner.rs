@@ -1,14 +1,14 @@
 //! SUB-3: an exclusive or failover subscription has one owner in each partition.
 //!
-//! Owners are numbered by their epoch. `split-ownership`: two consumers under one epoch; an owner that asks
-//! for a message and gets it after a later owner has got one; an owner's epoch that goes back although the
-//! dispatch epoch goes on (owners are named in the log, so a later dispatch knows all earlier ones).
-//! `zombie-ack`: an owner's ack was confirmed although it was sent after a later owner had got a message, or
-//! although its entry comes behind an entry of a later owner's ack.
+//! Owners are numbered by epoch. `split-ownership` means two consumers with one epoch; an owner that requests and
+//! receives a message after a later owner received one; or an owner epoch that decreases while the dispatch epoch
+//! increases (owners are recorded in the log, so a later dispatch knows all earlier ones). `zombie-ack` means that an
+//! owner's ack was confirmed although it was sent after a later owner received a message, or although its entry follows
+//! that of a later owner's ack.
 //!
-//! Not seen here: an owner whose successor got nothing; messages under way when the owner changed; and a
-//! second consumer that is let into an exclusive subscription, as long as it gets nothing: from outside, one
-//! that has just gone cannot be told from one that is still there.
+//! Not checked: an owner whose successor received nothing; messages in flight when the owner changed; and a second
+//! consumer admitted to an exclusive subscription that receives nothing, because a client cannot tell whether the first
+//! has just left.
 
 use std::collections::BTreeMap;
 

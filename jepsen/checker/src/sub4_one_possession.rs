@@ -1,14 +1,14 @@
-//! SUB-4: within a dispatch epoch a message is in one possession at a time, and possessions are bounded.
+//! SUB-4: within a dispatch epoch, one consumer at a time holds a message, and the number held is bounded.
 //!
-//! `double-possession`: two deliveries of a message under one dispatch epoch of which neither can have ended
-//! before the other was sent. `bound-exceeded`: at some moment a consumer, or all of them together, held more
-//! messages of a dispatch epoch for certain than the subscription allows.
+//! `double-possession` means two deliveries of a message in one dispatch epoch, neither of which can have ended before
+//! the other was sent. `bound-exceeded` means that at some moment one consumer, or all together, certainly held more
+//! messages of a dispatch epoch than the subscription allows.
 //!
-//! Judged for shared and key-shared subscriptions; the others have one owner (SUB-3). Not seen here: across
-//! dispatch epochs anything, since leases end with theirs; possessions that may have ended, for instance
-//! because an ack or a nack of unknown outcome was sent; and consumers that crashed before they recorded what
-//! they got. What is asked for long before it comes has a lease that may have begun long before: unless the
-//! server says when it ends, nothing is certain after one lease from the asking.
+//! This covers shared and key-shared subscriptions; the others have one owner (SUB-3). Not checked: anything across
+//! dispatch epochs, since leases end with their epoch; possessions that may have ended, for example by an ack or nack
+//! with an unknown outcome; and consumers that crashed before recording a delivery. A lease may begin as early as the
+//! request for its message, so unless the server reports its end, nothing is certain later than one lease duration
+//! after the request.
 
 use std::collections::BTreeMap;
 

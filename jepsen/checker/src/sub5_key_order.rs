@@ -1,14 +1,13 @@
-//! SUB-5: a key-shared subscription delivers each key in order, and moves a key only after its earlier
-//! messages are settled.
+//! SUB-5: a key-shared subscription delivers each key in order and moves it only after earlier messages settle.
 //!
-//! `key-reorder` is a message that was asked for and came as a first attempt, after a later message of its key
-//! had come; or one that came to a consumer while another certainly held an earlier one of its key, under the
-//! same dispatch epoch. Judged for each seek epoch by itself: a seek delivers again.
+//! `key-reorder` means a first delivery that was requested and received after a later message of its key arrived, or a
+//! delivery to one consumer while another certainly held an earlier message of that key in the same dispatch epoch.
+//! Each seek epoch is checked separately, because a seek redelivers.
 //!
-//! Redeliveries may come in any order, so an attempt above the first shows no disorder: an attempt that failed
-//! may have been on its way to a consumer that crashed. Delayed messages have an order of their own and are
-//! left out. Not seen here: a key that moves while its earlier message waits to be tried again, or across
-//! dispatch epochs, when the earlier consumer may have let go.
+//! Redeliveries may arrive in any order, so only first attempts show reordering: a failed attempt may have been in
+//! flight to a consumer that crashed. Delayed messages have their own order and are skipped. Not checked: a key that
+//! moves while its earlier message waits for a retry, or across dispatch epochs, when the earlier consumer may have
+//! released it.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,18 +1,19 @@
-//! SUB-6, dead letters: a message is dead if and only if its committed attempts reached the limit, exactly once.
+//! SUB-6: a message is dead-lettered exactly once, if and only if its committed attempts reached the limit.
 //!
-//! `dlq-duplicate`: one message at two places of the dead-letter topic. `dlq-wrong`: delivered beyond the limit;
-//! dead without a limit; not what is at the offset it says it is from; dead earlier than its attempts can have
-//! failed, or after its ack was confirmed; or refused for the last time, with confirmation, and not dead.
+//! `dlq-duplicate` means one message at two offsets of the dead-letter topic. `dlq-wrong` means a message that was
+//! delivered beyond the limit; dead-lettered without a limit; different from the one at its source offset;
+//! dead-lettered before its attempts could fail, or after its ack was confirmed; or nacked on its last attempt, with
+//! confirmation, and not dead-lettered.
 //!
-//! How early a message can be dead follows from the highest attempt that was recorded: that one can have failed
-//! by a nack, by its lease, or with its consumer's stream; each further one takes a nack or a lease. Where some
-//! consumer crashed or was cut off, attempts can have failed with it that nobody recorded: then a message can be
-//! dead as soon as its highest recorded attempt was sent. After a seek that may have led to a message it is tried
-//! anew, so its times prove nothing and it may be dead once more.
+//! The earliest valid time follows from the highest recorded attempt, which can fail by a nack, by lease expiry or with
+//! its consumer's stream. Each further attempt takes a nack or a lease. If a consumer crashed or was cut off,
+//! unrecorded attempts may have failed with it, and a message may be dead-lettered as soon as its highest recorded
+//! attempt was sent. A seek that may have reached a message restarts its attempts, so its times prove nothing and it
+//! may be dead-lettered again.
 //!
-//! Not seen here: a message that is dead one attempt early, if there was time for that attempt on its way to a
-//! consumer that never recorded it; and messages that should be dead because of leases alone (a drain that
-//! leaves them behind breaks SUB-1).
+//! Not checked: a message dead-lettered one attempt early, if that attempt could have been in flight to a consumer that
+//! never recorded it; and messages that lease expiry alone should have dead-lettered (a drain that misses them violates
+//! SUB-1).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -140,10 +141,10 @@ impl<'s, 'a> Judge<'s, 'a> {
         max: Option<u32>,
         lease_ms: u64,
     ) -> Option<&'static str> {
-        let Some(max) = max else { return Some("is dead, but there is no limit of attempts") };
+        let Some(max) = max else { return Some("was dead-lettered without an attempt limit") };
         let stored = self.lane.stored.get(&offset);
         if stored.is_some_and(|stored| *stored.id != letter.id) {
-            return Some("is another message than the dead letter that names it");
+            return Some("differs from the dead letter that refers to it");
         }
         if self.last.get(&offset).is_some_and(|handed| handed.what.log != letter.source.log) {
             return Some("is from another log than its dead letter says");
@@ -153,11 +154,11 @@ impl<'s, 'a> Judge<'s, 'a> {
         }
         let dead = self.dead_after_ns(offset, max, lease_ms).saturating_sub(self.tolerance_ns);
         if end_ns(op) < dead {
-            return Some("is dead before its attempts can have failed");
+            return Some("was dead-lettered before its attempts could fail");
         }
         let acks = self.acks.confirmed.get(&offset);
         let acked = acks.into_iter().flatten().any(|ack| ack.known_ns() < dead);
-        acked.then_some("is dead although its ack was confirmed")
+        acked.then_some("was dead-lettered although its ack was confirmed")
     }
 
     /// When its last attempt can have failed at the earliest.
@@ -207,7 +208,7 @@ impl<'s, 'a> Judge<'s, 'a> {
                     self.flag(
                         offset,
                         &[op.id, drain.id],
-                        "was refused for the last time, and is not dead",
+                        "was nacked on its last attempt but not dead-lettered",
                         findings,
                     );
                 }

@@ -1,11 +1,11 @@
-//! SUB-6: delayed messages never come early, expired ones never come, and dead letters are exact.
+//! SUB-6: delayed messages are never delivered early, expired ones never at all, and dead letters are exact.
 //!
-//! `early`: a message came before its time, by the wall clock of the recording machine. `late-expired`: a
-//! message was asked for after it had expired, and came. Both allow for the tolerance of the run's clocks,
-//! and go by the times that the producer gave, not by those that came with the delivery.
+//! `early` means that a message arrived before its delivery time, by the recording machine's wall clock. `late-expired`
+//! means that a message was requested after it expired, and delivered. Both allow for the run's clock tolerance, and
+//! use the times that the producer set, not those in the delivery.
 //!
-//! Dead letters are judged in `sub6_dead_letters`. Not seen here: an expired message on credit that was granted
-//! before it expired (it may have been sent in time); anything within the tolerance; how late a message came.
+//! `sub6_dead_letters` checks dead letters. Not checked: an expired message sent on credit granted before it expired
+//! (it may have been sent in time); anything within the tolerance; and how late a message arrived.
 
 use crate::{
     anomaly::AnomalyKind, findings::Findings, index::Index, options::Options, sub_view::Lane,
@@ -33,13 +33,16 @@ fn check_times(lane: &Lane<'_>, tolerance_ns: i128, findings: &mut Findings) {
         if let Some(at_ms) = times.deliver_at_ms.filter(|at| came + tolerance_ns < handed.wall_ns(*at)) {
             findings.flag(AnomalyKind::Early, &lane.name, &[handed.op.id], || {
                 let early = at_ms.saturating_sub(handed.what.at_ms);
-                format!("{offset} came to {} {early} ms before its time", handed.consumer)
+                format!("{offset} was delivered to {} {early} ms early", handed.consumer)
             });
         }
         let asked = i128::from(handed.op.invoke_ns);
         if times.expire_at_ms.is_some_and(|at| asked > handed.wall_ns(at) + tolerance_ns) {
             findings.flag(AnomalyKind::LateExpired, &lane.name, &[handed.op.id], || {
-                format!("{offset} came to {}, who asked for it after it had expired", handed.consumer)
+                format!(
+                    "{offset} was delivered to {}, which requested it after it had expired",
+                    handed.consumer
+                )
             });
         }
     }

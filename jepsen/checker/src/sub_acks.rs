@@ -1,7 +1,7 @@
-//! Which acks cover a message: those that were confirmed, and those that may have happened.
+//! Finds the acks that cover a message, both confirmed and possible ones.
 //!
-//! A cumulative ack that was confirmed covers for certain only what its consumer had been given before it, and
-//! had not refused; what else it means depends on who else was given what, so there it only may have happened.
+//! A confirmed cumulative ack certainly covers only messages that its consumer had received and not nacked. Its effect
+//! on others depends on deliveries to other consumers, so for them it counts as possible.
 
 use std::collections::{BTreeMap, HashMap};
 

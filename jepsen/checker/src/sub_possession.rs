@@ -1,8 +1,8 @@
-//! How long a consumer held a message for certain: from when it came until the first moment it may have ended.
+//! Computes how long a consumer certainly held a message: from its arrival to the earliest possible end.
 //!
-//! It may end with an ack or a nack, with the lease, with the consumer's stream, with a seek, or with the
-//! message's own expiry. Of an operation only its invocation is certain to come before its effect, so the
-//! first of all invocations that can have had their effect in time ends what is certain.
+//! Possession can end with an ack, a nack, the lease, the consumer's stream, a seek or the message's expiry. Only an
+//! operation's invocation is certain to precede its effect, so the earliest invocation that can have taken effect in
+//! time ends the interval.
 
 use std::collections::HashMap;
 

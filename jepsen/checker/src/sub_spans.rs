@@ -1,4 +1,4 @@
-//! Moments that end something: when each can have happened, and the first that can have, after a given time.
+//! Time intervals of events that end a possession, and the earliest possible one after a given time.
 
 use meridian_history::Op;
 

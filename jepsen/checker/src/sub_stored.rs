@@ -1,4 +1,4 @@
-//! What a partition is known to hold, as far as subscriptions care: identity, key, times, and when it was sent.
+//! The known messages of a partition, with what subscription checks need: id, key, timing and send time.
 
 use std::collections::HashMap;
 

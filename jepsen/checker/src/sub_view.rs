@@ -1,4 +1,4 @@
-//! Subscriptions as the history shows them: their rules, their consumers, and what happened in each partition.
+//! The subscriptions in a history: their settings, their consumers, and the events in each partition.
 
 use std::collections::BTreeMap;
 

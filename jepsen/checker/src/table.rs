@@ -1,4 +1,4 @@
-//! The report as a small table for people.
+//! Formats the report as a table.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The seed of a run: its own, or a given one.
+//! The seed of a run, either given or new.
 
 pub use meridian_workload::Chance;
 

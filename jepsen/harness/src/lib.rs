@@ -1,9 +1,10 @@
-//! Real processes under real faults: the nodes of a cluster run as the `meridian` binary, clients publish, read
-//! and administer, the harness kills, pauses, partitions, cuts the power, damages files; and the history of
-//! what the clients did and saw goes to the checker.
+//! Tests real `meridian` processes under real faults.
 //!
-//! A run is believed only if every fault it planned is known to have taken effect, and it ends by healing
-//! everything, waiting until the replicas have converged, and reading all of them from end to end.
+//! Clients publish, read and administer while the harness kills and pauses nodes, partitions the network, cuts power
+//! and corrupts files. The checker then verifies the clients' history.
+//!
+//! A run counts only if every planned fault is known to have taken effect. It ends by healing everything, waiting for
+//! the replicas to converge, and reading each of them from start to end.
 
 pub mod arena;
 pub mod chance;

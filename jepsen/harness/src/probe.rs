@@ -1,4 +1,4 @@
-//! What this machine can do: every fault is tried once, for real, before a run relies on it.
+//! Probes this machine's capabilities by trying each fault once before a run relies on it.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -75,7 +75,7 @@ impl Capability {
             Self::LoopDisk => "power loss, disk full",
             Self::PowerLoss => "durability: without it, it is NOT proved",
             Self::XfsPowerLoss => "durability on a second filesystem",
-            Self::ReadOnly => "a clear end of a node whose disk refuses writes",
+            Self::ReadOnly => "a clean exit when the disk refuses writes",
             Self::Lies => "that a loss of synced writes would be found",
             Self::DiskFull => "refusal of publishes before the disk is full",
             Self::Clock => "retention under a clock that jumps",
@@ -203,7 +203,7 @@ fn lose_power(disk: &Disk) -> Result<()> {
     let (kept, lost) = (disk.data().with_extension("kept"), disk.data().with_extension("lost"));
     std::fs::write(&kept, b"synced")?;
     std::fs::File::open(&kept)?.sync_all()?;
-    std::fs::File::open(kept.parent().context("a file has a folder")?)?.sync_all()?;
+    std::fs::File::open(kept.parent().context("the file has no parent directory")?)?.sync_all()?;
     std::fs::write(&lost, b"not synced")?;
     disk.cut_power()?;
     disk.restore_power()?;

@@ -1,4 +1,4 @@
-//! Programs other than nodes: each leads a process group, dies with the harness, and is over in bounded time.
+//! Runs programs other than nodes, each with its own process group and a time limit, and dying with the harness.
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;

@@ -1,4 +1,4 @@
-//! One run: its number, its folder, and the file that tells other runs whose the leftovers are.
+//! One run: its number, its directory, and the file that tells other runs who owns its resources.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;

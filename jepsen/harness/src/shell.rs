@@ -1,4 +1,4 @@
-//! Running the system's own tools: short, blocking, with an error that says what was tried.
+//! Runs short blocking system commands, with errors that include the command.
 
 use std::fs::File;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! Syncs that lie: a library that is preloaded into nodes, compiled where it is needed.
+//! Compiles, on demand, a preloaded library that makes a node's syncs report success without syncing.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! Removing what dead runs left behind: namespaces, links, mounts, loop devices, folders. Never a living run's.
+//! Removes the namespaces, links, mounts, loop devices and directories of dead runs, never those of live ones.
 
 use std::fs;
 use std::path::{Path, PathBuf};

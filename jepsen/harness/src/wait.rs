@@ -1,4 +1,4 @@
-//! Waiting for a condition, never for a guess at how long it takes.
+//! Waits for a condition instead of a fixed time.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ pub fn until_blocking<T>(what: &str, within: Duration, mut probe: impl FnMut() -
             return Ok(found);
         }
         if begun.elapsed() >= within {
-            bail!("waited {:.1} s in vain for {what}", within.as_secs_f64());
+            bail!("timed out after {:.1} s waiting for {what}", within.as_secs_f64());
         }
         std::thread::sleep(EVERY);
     }

@@ -1,4 +1,4 @@
-//! The one clock of a history: nanoseconds that never go back, injected so that a simulation can own it.
+//! A history's monotonic clock in nanoseconds, injected so that a simulation can control it.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Metadata operations on named topics: one replicated map, seen through five verbs.
+//! The five metadata operations on topics, modelled as one replicated map.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Messages handed to consumers, and what consumers say about those they hold.
+//! Deliveries to consumers, and the consumers' responses to them.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Faults a harness put into the system and took out again.
+//! Faults that a harness injected and healed.
 
 use serde::{Deserialize, Serialize};
 

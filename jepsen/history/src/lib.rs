@@ -1,16 +1,15 @@
-//! What clients did and what they saw, as JSON lines: the only thing a checker may look at.
+//! Records client operations and their results as JSON lines, the only input of a checker.
 //!
-//! A history file is one header line, then one line per operation, then one end line. The header carries
-//! the schema version and every option the run derived from its seed. The end line carries the number of
-//! operations, so that a file cut short is never mistaken for a whole one.
+//! A history file has a header line, one line per operation, and an end line. The header has the schema version and
+//! every option that the run derived from its seed. The end line has the number of operations, so that a truncated file
+//! is detected.
 //!
-//! A harness holds a [`Recorder`], which many client tasks clone: [`Recorder::invoke`] before the request
-//! leaves, one of the methods of [`Pending`] when the answer arrives. An operation that nobody completes
-//! (a cancelled task, a crashed client) is recorded as `info`: its outcome is unknown, and the checker
-//! allows for both.
+//! A harness holds a [`Recorder`], which client tasks clone. They call [`Recorder::invoke`] before sending a request
+//! and a method of [`Pending`] when the response arrives. An operation that is never completed (a cancelled task, a
+//! crashed client) is recorded as `info`: its outcome is unknown, and the checker allows for both.
 //!
-//! Nothing here knows of sockets, runtimes or servers, so a deterministic simulation and a harness of real
-//! processes record the same lines.
+//! This crate does not depend on sockets, runtimes or servers, so the simulator and the real-process harness record the
+//! same lines.
 
 mod clock;
 mod control;

@@ -1,4 +1,4 @@
-//! The three sorts of line a history file has.
+//! The three kinds of line in a history file.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! One operation of one client: when it began and ended, how it ended, what it was.
+//! One client operation: its kind, its start and end times, and its outcome.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Reads a history as a stream of operations; every complaint names its line.
+//! Reads a history as a stream of operations, reporting errors with their line numbers.
 
 use std::io::{self, BufRead};
 

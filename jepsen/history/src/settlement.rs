@@ -1,4 +1,4 @@
-//! What is left of a subscription in the end: drained, settled, dead.
+//! The final state of a subscription: drained, settled and dead-lettered messages.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Subscriptions and their consumers: made, joined, left, moved to another place.
+//! Operations on subscriptions and consumers: create, join, leave and seek.
 
 use serde::{Deserialize, Serialize};
 

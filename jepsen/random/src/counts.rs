@@ -1,4 +1,4 @@
-//! What a run has met.
+//! Counts the conditions that a run has reached.
 
 use std::fmt::Display;
 

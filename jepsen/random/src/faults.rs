@@ -1,4 +1,4 @@
-//! Faults planted on purpose: a check that sees them is worth something.
+//! Planted faults, which show that a check can fail.
 
 use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,8 +1,8 @@
-//! Random runs of a pure core beside a model that is plainly right.
+//! Runs a pure state machine against a simple reference model on random inputs.
 //!
-//! A check says nothing of a case that never occurred, so runs count what they meet ([`met!`]) and go on until everything
-//! was met often enough ([`until_met`]). And it says nothing that it could not deny, so faults planted on purpose must be
-//! seen ([`all_seen`]).
+//! A check proves nothing about a case that never occurred, so runs count the conditions they reach ([`met!`]) and
+//! continue until each has occurred often enough ([`until_met`]). A check must also be able to fail, so it has to
+//! detect every planted fault ([`all_seen`]).
 
 mod counts;
 mod faults;

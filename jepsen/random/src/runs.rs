@@ -1,4 +1,4 @@
-//! Runs until everything was met.
+//! Repeats runs until every condition has been reached.
 
 use std::cell::RefCell;
 use std::sync::{Mutex, PoisonError};

@@ -1,4 +1,4 @@
-//! The port through which operator events act on machines and networks.
+//! The trait through which operator events act on machines and networks.
 
 use anyhow::Result;
 use meridian_workload::{Chance, Region};

@@ -1,4 +1,4 @@
-//! How far a run is, as all its hosts see it, and what went wrong on the way.
+//! The stage of a run, shared by all its hosts, and the problems found so far.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What can go wrong in a run, and which segments each fault stops.
+//! The faults of a run, and the network segments that each one blocks.
 
 use std::fmt;
 

@@ -1,9 +1,8 @@
-//! Time and entropy of the operating system, as a thread that simulates sees them.
+//! Replaces the operating system's time and entropy on simulation threads.
 //!
-//! Libraries that the nodes stand on ask the system itself: an HTTP server dates its answers, a hash map draws
-//! its keys. On a thread that simulates, `clock_gettime` and `getrandom` answer from the simulation; on every
-//! other thread of the process they are the system's. The symbols here take precedence over those of the C
-//! library, which the standard library calls.
+//! Dependencies call the system directly: an HTTP server dates its responses, and a hash map draws random keys. On a
+//! simulation thread, `clock_gettime` and `getrandom` return simulated values; on other threads they call the system.
+//! These symbols take precedence over those of the C library, which the standard library calls.
 #![allow(unsafe_code)]
 
 use std::cell::Cell;

@@ -1,19 +1,16 @@
-//! A whole region in one thread: three real nodes, clients and faults on simulated networks, disks and clocks.
+//! Simulates a region on one thread: three real nodes, clients and faults, with simulated networks, disks and clocks.
 //!
-//! Nothing of the product is replaced but what it stands on: connections are turmoil's, the disk is an engine in
-//! memory that loses what was not synced, wall clocks are skewed and jump. Everything that happens follows from
-//! one seed: [`run`] makes the same history with the same trace hash each time, so a seed that fails fails again
-//! for whoever looks into it.
+//! Only the product's environment is replaced. Connections are turmoil's, the disk is an in-memory engine that loses
+//! unsynced writes, and wall clocks are skewed and jump. One seed determines everything: [`run`] produces the same
+//! history and trace hash each time, so a failure is reproducible.
 //!
-//! A run forms a cluster, lets clients work while faults come and go, heals everything and demands that the region
-//! serves again, and has every replica read from end to end. `meridian-checker` judges the history.
+//! A run forms a cluster, runs clients under faults, heals everything, requires the region to serve again, and reads
+//! every replica from start to end. `meridian-checker` checks the history.
 //!
-//! Or several regions, each such a cluster, linked with each other over lines that are slow and cut, while leaders and
-//! whole regions die: see [`Spec::of_regions`].
+//! [`Spec::of_regions`] simulates several such regions over links that are delayed and cut, while leaders and whole
+//! regions die. With [`Spec::of_operators`], faults accompany operator events instead of following a schedule.
 //!
-//! With operator events, the faults follow the events and not a schedule: see [`Spec::of_operators`].
-//!
-//! Deliberately absent: real sockets, real disks and processes (`jepsen/harness` has them), RocksDB, TLS.
+//! Real sockets, disks and processes (see `jepsen/harness`), RocksDB and TLS are not covered.
 // Hosts are named by their number everywhere: in plans, traces and tables.
 #![allow(clippy::needless_range_loop)]
 

@@ -1,4 +1,4 @@
-//! The links between hosts, brought from the state they are in to the state that the active faults ask for.
+//! Updates the links between hosts to match the active faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Installs the planned faults when their time comes and takes them out again.
+//! Injects and heals the planned faults on schedule.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The simulated network as the product's ports want it: listeners, dials, and the client's connector.
+//! Implements the product's network traits on the simulated network: listeners, dialers and the client's connector.
 
 use std::io;
 use std::pin::Pin;
@@ -10,9 +10,9 @@ use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
-use meridian_daemon::listen::{Accepted, Bound, Listen};
 use meridian_model::NodeId;
-use meridian_raft::network::{Dial, endpoint};
+use meridian_net::listen::{Accepted, Bound, Listen};
+use meridian_raft::transport::{Dial, endpoint};
 use meridian_sdk::{ConnectError, Connector, default_endpoint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -89,8 +89,9 @@ impl Connector for Net {
 impl Listen for Net {
     async fn bind(&self, address: &str) -> io::Result<Bound> {
         let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
-        let port =
-            port.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "an address is host:port"))?;
+        let port = port.ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidInput, "expected an address of the form host:port")
+        })?;
         let listener = TcpListener::bind(("0.0.0.0", port)).await?;
         let incoming = futures::stream::unfold((listener, self.clone()), |(listener, net)| async move {
             let accepted = listener.accept().await.map(|(stream, from)| {

@@ -1,4 +1,4 @@
-//! A node of the region on a simulated machine: the real node, its disk and its clock, and the life it is in.
+//! A real node on a simulated machine, with its disk, its clock and its current run.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use meridian_config::{
-    ClusterConfig, Config, FounderConfig, GeoConfig, ListenConfig, NodeConfig, StorageConfig,
+    ClusterConfig, Config, GeoConfig, ListenConfig, NodeConfig, SeedNodeConfig, StorageConfig,
 };
-use meridian_daemon::authentication::Anonymous;
-use meridian_daemon::{Node, NodeError, NodeParts};
 use meridian_model::{Incarnation, Region};
-use meridian_raft::Registry;
+use meridian_net::authentication::Anonymous;
 use meridian_raft::runtime::next_random;
+use meridian_replica::Replicas;
+use meridian_server::{Node, NodeError, NodeParts};
 use meridian_storage::{Disk, Engine, MemoryEngine, Writer};
 use parking_lot::Mutex;
 
@@ -79,7 +79,7 @@ pub(crate) struct Machine {
     /// The port on which all nodes of its cluster listen for peers.
     raft_port: AtomicU16,
     clock: Arc<SkewedClock>,
-    registry: Mutex<Option<Arc<Registry>>>,
+    registry: Mutex<Option<Arc<Replicas>>>,
     /// How many replicas got a new instance of Raft while they were at work.
     renewed: AtomicU64,
 }
@@ -145,7 +145,7 @@ impl Machine {
             incarnation,
             may_only_join: history == DiskHistory::Replacement,
             release_memory: || {},
-            watched_folder: None,
+            data_dir: None,
         };
         let mut node = Node::start(config(&self.site, self.raft_port.load(Ordering::Relaxed)), parts).await?;
         *self.registry.lock() = Some(Arc::clone(node.registry()));
@@ -160,11 +160,11 @@ impl Machine {
             },
             error = self.renew(&registry) => error.to_string(),
         };
-        Err(format!("{} stopped by itself: {error}", self.site.host()).into())
+        Err(format!("{} stopped unexpectedly: {error}", self.site.host()).into())
     }
 
     /// Renews one replica after the other, which other nodes do only to those at rest.
-    async fn renew(&self, registry: &Registry) -> std::io::Error {
+    async fn renew(&self, registry: &Replicas) -> std::io::Error {
         loop {
             tokio::time::sleep(Duration::from_millis(200 + next_random() % 800)).await;
             let partitions: Vec<_> =
@@ -172,7 +172,7 @@ impl Machine {
             let Some(group) = partitions.get(next_random() as usize % partitions.len().max(1)) else {
                 continue;
             };
-            match group.renew_at_work().await {
+            match group.renew_while_active().await {
                 Ok(renewed) => self.renewed.fetch_add(u64::from(renewed), Ordering::Relaxed),
                 Err(error) => return error,
             };
@@ -190,7 +190,7 @@ impl Machine {
     }
 
     /// The groups of the running node.
-    pub(crate) fn registry(&self) -> Option<Arc<Registry>> {
+    pub(crate) fn registry(&self) -> Option<Arc<Replicas>> {
         self.registry.lock().clone()
     }
 
@@ -275,7 +275,7 @@ impl Machine {
 
 fn config(site: &Site, raft_port: u16) -> Config {
     let address = |nth: usize, port: u16| format!("{}:{port}", site.cluster[nth]);
-    let founders = (0..site.cluster.len()).map(|nth| FounderConfig {
+    let founders = (0..site.cluster.len()).map(|nth| SeedNodeConfig {
         id: nth as u64 + 1,
         client: address(nth, CLIENT_PORT),
         raft: address(nth, raft_port),

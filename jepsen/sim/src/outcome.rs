@@ -1,4 +1,4 @@
-//! What came of a run: the checker's verdict, the figures, and whether it is a pass.
+//! The result of a run: the checker's verdict, the statistics, and whether it passed.
 
 use std::collections::BTreeMap;
 use std::fmt;

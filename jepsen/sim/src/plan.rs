@@ -1,4 +1,4 @@
-//! Everything that a seed decides before a run begins, and that its history's header tells.
+//! Everything that a seed decides before a run begins, as recorded in the history's header.
 
 use meridian_history::SubscriptionKind;
 use meridian_workload::Chance;

@@ -49,7 +49,7 @@ impl FromStr for Plant {
         let found = Self::all().into_iter().find(|plant| plant.to_string() == text);
         found.ok_or_else(|| {
             let known: Vec<String> = Self::all().iter().map(ToString::to_string).collect();
-            format!("nothing to plant is called {text:?}; there are {}", known.join(", "))
+            format!("unknown planted fault {text:?}; expected one of {}", known.join(", "))
         })
     }
 }

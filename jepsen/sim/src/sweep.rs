@@ -1,7 +1,7 @@
-//! Many seeds side by side, each in a process of its own, and the figures over all of them.
+//! Runs many seeds in parallel, each in its own process, and summarizes them.
 //!
-//! A process each, because libraries count things per process: the order in which a runtime drops its tasks
-//! follows from numbers that all runtimes of a process share.
+//! Each needs a process because libraries keep per-process counters: the order in which a runtime drops its tasks
+//! depends on ids that all runtimes of a process share.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,9 +1,9 @@
-//! The trace of a run: one hash over everything that can be seen happening, in the order in which it happened.
+//! The trace of a run: one hash over all observable events, in order.
 //!
-//! Every record is (virtual time, place, kind, bytes). What is recorded: bytes read from and written to each
-//! connection at both ends, every segment on its way (sent, held, dropped, delivered), engine writes with their
-//! rows, crashes of disks, faults, lines of the history, and what the nodes and Raft say while they run, which
-//! includes elections, ticks and timeouts. Two runs with one hash did the same things at the same times.
+//! Each record is (virtual time, location, kind, bytes). The trace covers the bytes read and written at both ends of
+//! each connection, every network segment (sent, held, dropped, delivered), engine writes with their rows, disk
+//! crashes, faults, history lines, and the log events of the nodes and Raft, including elections, ticks and timeouts.
+//! Two runs with the same hash did the same things at the same times.
 
 use std::cell::Cell;
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! Puts into the trace what nodes, Raft and the network say while they run.
+//! Adds the log events of the nodes, Raft and the network to the trace.
 
 use std::fmt::{self, Write};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Administrators: create, describe, change, list and delete a few topics, one attempt per operation.
+//! Admin clients that create, describe, update, list and delete a few topics, with one attempt per operation.
 
 use std::sync::Arc;
 use std::time::Duration;

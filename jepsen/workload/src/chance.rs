@@ -1,4 +1,4 @@
-//! All choices of a run, from one seed.
+//! Derives all random choices of a run from one seed.
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};

@@ -1,4 +1,4 @@
-//! A reader of the SDK that follows a partition through everything.
+//! An SDK reader that follows a partition through all faults.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,10 @@
-//! What clients do to a region while faults come and go, and how they write down what they did and saw.
+//! Clients that load a region under faults and record their operations in a history.
 //!
-//! The same clients work over real sockets (`jepsen/harness`) and in a simulation (`jepsen/sim`): a [`Region`]
-//! connects them, tokio's clock paces them, a seed makes their choices. They use no other clock, no thread and no
-//! map without an order, so that where the runtime is simulated all they do follows from the seed.
+//! The same clients run over real sockets (`jepsen/harness`) and in the simulator (`jepsen/sim`). A [`Region`] connects
+//! them, tokio's clock paces them, and a seed makes their choices. They use no other clock, no threads and no unordered
+//! maps, so on a simulated runtime the seed determines everything they do.
 //!
-//! Deliberately absent: faults, deadlines, and when to begin and to stop. Those are the rooms' own.
+//! Faults, deadlines, and starting and stopping are left to the harness and the simulator.
 
 mod administer;
 mod bounds;

@@ -1,4 +1,4 @@
-//! One attempt over the wire, and what its answer means: done, refused for certain, or unknown.
+//! Makes one gRPC attempt and classifies its outcome as succeeded, definitely failed or unknown.
 
 use std::future::Future;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! The payload of a message: its oracle id, a checksum over everything, and filler.
+//! The payload of a test message: its oracle id, a checksum and filler.
 //!
-//! `CRC32C in hex, newline, producer/epoch/sequence, newline, filler`. Whatever a server does to the bytes, the
-//! reader learns from them alone who sent what.
+//! The format is `CRC32C in hex, newline, producer/epoch/sequence, newline, filler`. A reader can identify the message,
+//! and detect corruption, from these bytes alone.
 
 use bytes::Bytes;
 use meridian_history::{MessageId, Seen};

@@ -1,4 +1,4 @@
-//! The port through which clients reach a region: real sockets in one room, a simulated network in another.
+//! The trait through which clients reach a region, over real sockets or a simulated network.
 
 use std::sync::Arc;
 

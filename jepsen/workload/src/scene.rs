@@ -1,4 +1,4 @@
-//! What every client of a workload holds: the topic, the history, the figures so far, and the manner of work.
+//! The state that a workload's clients share: the topic, the history, the counters and the settings.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

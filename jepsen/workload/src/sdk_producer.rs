@@ -1,4 +1,4 @@
-//! A producer of the SDK with several messages on their way: it must hide every fault of a run.
+//! An SDK producer with several messages in flight, which must hide every fault of a run.
 
 use std::sync::Arc;
 use std::time::Duration;

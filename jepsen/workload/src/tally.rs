@@ -1,4 +1,4 @@
-//! What clients have done so far, for waiting on progress and for the figures at the end.
+//! Counts client operations, for progress waits and the final statistics.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

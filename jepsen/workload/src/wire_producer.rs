@@ -1,5 +1,6 @@
-//! A producer that makes one attempt per operation, straight over the wire, so that unknown outcomes are really
-//! had and really recorded. With a name it takes that name from its rival, and goes on sending when fenced.
+//! A raw gRPC producer that makes one attempt per operation, so that unknown outcomes occur and are recorded.
+//!
+//! A named one fences its rival, and keeps sending when it is fenced itself.
 
 use std::sync::Arc;
 use std::time::Duration;

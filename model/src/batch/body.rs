@@ -1,4 +1,4 @@
-//! From a batch back to messages.
+//! Decodes the messages of a batch.
 
 use bytes::{Buf, Bytes};
 
@@ -6,12 +6,12 @@ use crate::batch::{Batch, BatchError, Codec, header};
 use crate::letter::PROPERTIES_ALL_MAX;
 use crate::{Message, limits};
 
-/// All messages of a batch. An uncompressed body is not copied.
+/// Decodes all messages of a batch. The messages of an uncompressed batch share its buffer.
 pub fn decode_messages(batch: &Batch) -> Result<Vec<Message>, BatchError> {
     decode_range(batch, 0, batch.header().count)
 }
 
-/// `count` messages from the `first` on (counted from 0 within the batch).
+/// Decodes up to `count` messages, starting at the zero-based index `first` within the batch.
 pub fn decode_range(batch: &Batch, first: u32, count: u32) -> Result<Vec<Message>, BatchError> {
     let head = batch.header();
     let table_start = head.header_bytes();
@@ -29,19 +29,19 @@ pub fn decode_range(batch: &Batch, first: u32, count: u32) -> Result<Vec<Message
     for (number, row) in table.chunks_exact(header::ROW_BYTES).enumerate() {
         let length = u32::from_le_bytes([row[8], row[9], row[10], row[11]]) as usize;
         let end = at.checked_add(length).filter(|end| *end <= body.len());
-        let end = end.ok_or(BatchError::Body("a message ends behind the body"))?;
+        let end = end.ok_or(BatchError::Body("a message extends past the end of the body"))?;
         if number >= first as usize && messages.len() < count as usize {
             messages.push(decode_record(body.slice(at..end))?);
         }
         at = end;
     }
     if at != body.len() {
-        return Err(BatchError::Body("bytes behind the last message"));
+        return Err(BatchError::Body("trailing bytes after the last message"));
     }
     Ok(messages)
 }
 
-/// Key hash and raw length of each message, in order: what can be known without decompressing anything.
+/// Returns the key hash and uncompressed length of each message, in order, without decompressing the body.
 pub fn table(batch: &Batch) -> impl Iterator<Item = (u64, u32)> + '_ {
     let start = batch.header().header_bytes();
     let rows = &batch.bytes()[start..start + batch.header().table_bytes()];
@@ -54,7 +54,7 @@ pub fn table(batch: &Batch) -> impl Iterator<Item = (u64, u32)> + '_ {
 }
 
 fn decode_record(mut record: Bytes) -> Result<Message, BatchError> {
-    const SHORT: BatchError = BatchError::Body("a message is cut short");
+    const SHORT: BatchError = BatchError::Body("a message is truncated");
     const TOO_MANY: BatchError = BatchError::Body("too many properties");
     let flags = record.try_get_u8().map_err(|_| SHORT)?;
     if flags & !3 != 0 {
@@ -77,7 +77,7 @@ fn decode_record(mut record: Bytes) -> Result<Message, BatchError> {
             let length = record.try_get_u32_le().map_err(|_| SHORT)? as usize;
             message.properties.push((name, take(&mut record, length)?));
         }
-        if !message.has_room_for_properties() {
+        if !message.property_count_is_valid() {
             return Err(TOO_MANY);
         }
     }
@@ -87,7 +87,7 @@ fn decode_record(mut record: Bytes) -> Result<Message, BatchError> {
 
 fn take(record: &mut Bytes, length: usize) -> Result<Bytes, BatchError> {
     if length > record.len() {
-        return Err(BatchError::Body("a message is cut short"));
+        return Err(BatchError::Body("a message is truncated"));
     }
     Ok(record.split_to(length))
 }

@@ -1,4 +1,4 @@
-//! Making a batch from messages.
+//! Encodes messages into a batch.
 
 use std::collections::BTreeSet;
 
@@ -7,23 +7,23 @@ use bytes::Bytes;
 use crate::batch::{Batch, BatchError, BatchHeader, Codec, header};
 use crate::{Message, ProducerId, Region, UnixMs, hash, limits};
 
-/// Collects messages and packs them. What is in a batch is frozen by [`BatchBuilder::build`].
+/// Collects messages and encodes them as one immutable [`Batch`].
 #[derive(Debug, Default)]
 pub struct BatchBuilder {
     header: BatchHeader,
     table: Vec<u8>,
     raw: Vec<u8>,
-    /// What compression writes into; its length is what was ever needed.
+    /// The compression buffer. It is reused, and keeps the largest length that was needed.
     packed: Vec<u8>,
 }
 
 impl BatchBuilder {
-    /// An empty batch with this compression.
+    /// Creates an empty builder that compresses with `codec`.
     pub fn new(codec: Codec) -> Self {
         Self { header: BatchHeader { codec, ..Default::default() }, ..Default::default() }
     }
 
-    /// Who sends it, and where it stands in their sequence.
+    /// Sets the producer's id and epoch, and the sequence of the first message.
     pub fn producer(mut self, producer: ProducerId, epoch: u32, first_sequence: u64) -> Self {
         self.header.producer = producer;
         self.header.epoch = epoch;
@@ -31,55 +31,55 @@ impl BatchBuilder {
         self
     }
 
-    /// `FLAG_*` bits of the header.
+    /// Sets the header's `FLAG_*` bits.
     pub fn flags(mut self, flags: u32) -> Self {
         self.header.flags = flags;
         self
     }
 
-    /// When it was made, by the producer's clock.
+    /// Sets the publish time, by the producer's clock.
     pub fn published_at(mut self, at: UnixMs) -> Self {
         self.header.published_at = at;
         self
     }
 
-    /// Not to be delivered before this. Zero: at once.
+    /// Sets the earliest time at which subscriptions deliver the batch. Zero means immediately.
     pub fn deliver_at(mut self, at: UnixMs) -> Self {
         self.header.deliver_at = at;
         self
     }
 
-    /// Not to be delivered after this. Zero: it never expires.
+    /// Sets the time after which subscriptions no longer deliver the batch. Zero means that the topic's TTL applies.
     pub fn expire_at(mut self, at: UnixMs) -> Self {
         self.header.expire_at = at;
         self
     }
 
-    /// The regions that it is for. None: as its namespace says.
+    /// Restricts replication to these regions. If there are none, the namespace's regions apply.
     pub fn regions<'a>(mut self, regions: impl IntoIterator<Item = &'a Region>) -> Self {
         let regions: BTreeSet<&Region> = regions.into_iter().collect();
         self.header.regions = regions.into_iter().map(|region| region.name().to_owned()).collect();
         self
     }
 
-    /// Messages so far.
+    /// The number of messages added so far.
     pub fn count(&self) -> u32 {
         self.header.count
     }
 
-    /// Raw bytes so far, table included.
+    /// The uncompressed size of the messages added so far, in bytes, including the table.
     pub fn raw_bytes(&self) -> usize {
         self.raw.len() + self.table.len()
     }
 
-    /// Whether another message of this size still fits.
+    /// Whether `message` can be added without exceeding the batch limits. An empty builder accepts any message.
     pub fn fits(&self, message: &Message) -> bool {
-        let room = limits::BATCH_BYTES_MAX - 4 * 1024;
+        let bytes_max = limits::BATCH_BYTES_MAX - 4 * 1024;
         self.count() < limits::BATCH_MESSAGES_MAX
-            && (self.count() == 0 || self.raw_bytes() + message.size_bytes() + 1024 <= room)
+            && (self.count() == 0 || self.raw_bytes() + message.size_bytes() + 1024 <= bytes_max)
     }
 
-    /// Adds one message.
+    /// Adds a message without checking limits; see [`Message::check`] and [`BatchBuilder::fits`].
     pub fn push(&mut self, message: &Message) {
         let start = self.raw.len();
         let mut flags = 0u8;
@@ -106,13 +106,15 @@ impl BatchBuilder {
         self.header.count += 1;
     }
 
-    /// Packs the batch. A body that compression does not shrink is stored as it is.
+    /// Encodes the batch. The body is stored uncompressed if compression does not shrink it.
+    ///
+    /// Fails if the batch is empty or exceeds a limit.
     pub fn build(mut self) -> Result<Batch, BatchError> {
         self.finish()
     }
 
-    /// As [`BatchBuilder::build`], and leaves the builder empty: with the same compression, with nothing else
-    /// of the header, and with its memory, so that many batches can be made without allocating anew.
+    /// Like [`BatchBuilder::build`], but leaves the builder empty for the next batch. The codec and the buffers are
+    /// kept, which saves allocations; all other header fields are reset.
     pub fn finish(&mut self) -> Result<Batch, BatchError> {
         let codec = self.header.codec;
         let mut header = std::mem::replace(&mut self.header, BatchHeader { codec, ..Default::default() });

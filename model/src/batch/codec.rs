@@ -1,21 +1,21 @@
-//! How a body is compressed.
+//! Compression of batch bodies.
 
 use super::BatchError;
 
-/// The compression of a batch body.
+/// The compression algorithm of a batch body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Codec {
-    /// As it is.
+    /// No compression.
     #[default]
     None,
-    /// LZ4 block: fast.
+    /// The LZ4 block format, which is faster than Zstandard.
     Lz4,
-    /// Zstandard level 1: smaller.
+    /// Zstandard at level 1, which compresses better than LZ4.
     Zstd,
 }
 
 impl Codec {
-    /// The number in the header.
+    /// The codec's number in the batch header.
     pub fn to_wire(self) -> u8 {
         match self {
             Codec::None => 0,
@@ -24,7 +24,7 @@ impl Codec {
         }
     }
 
-    /// From the number in the header.
+    /// Parses the codec number of a batch header.
     pub fn from_wire(value: u8) -> Result<Self, BatchError> {
         match value {
             0 => Ok(Codec::None),
@@ -34,16 +34,16 @@ impl Codec {
         }
     }
 
-    /// Compresses `raw` into the front of `packed` and tells how long it got. `None` where it would not get
-    /// smaller. `packed` only ever grows, so that one buffer serves many batches.
+    /// Compresses `raw` into the start of `packed` and returns the compressed length, or `None` if it would not
+    /// shrink. `packed` only grows, so that one buffer can serve many batches.
     pub(super) fn compress_into(self, raw: &[u8], packed: &mut Vec<u8>) -> Option<usize> {
-        let most = match self {
+        let bound = match self {
             Codec::None => return None,
             Codec::Lz4 => lz4_flex::block::get_maximum_output_size(raw.len()),
             Codec::Zstd => zstd::zstd_safe::compress_bound(raw.len()),
         };
-        if packed.len() < most {
-            packed.resize(most, 0);
+        if packed.len() < bound {
+            packed.resize(bound, 0);
         }
         let length = match self {
             Codec::None => return None,
@@ -53,7 +53,7 @@ impl Codec {
         (length < raw.len()).then_some(length)
     }
 
-    /// Decompresses into exactly `raw_len` bytes; anything else is malformed.
+    /// Decompresses a body, which is malformed unless it yields exactly `raw_len` bytes.
     pub(super) fn decompress(self, packed: &[u8], raw_len: usize) -> Result<Vec<u8>, BatchError> {
         let raw = match self {
             Codec::None => packed.to_vec(),

@@ -3,85 +3,85 @@
 use crate::batch::{BatchError, Codec};
 use crate::{ProducerId, UnixMs, limits};
 
-/// The first four bytes; the last of them is the format version.
+/// The first three bytes of a batch. The format version follows them.
 pub const MAGIC: [u8; 3] = *b"MRB";
-/// The version this build writes.
+/// The format version that this build writes.
 pub const VERSION: u8 = 1;
-/// Bytes of the header without regions.
+/// The size of the header without its region set, in bytes.
 pub const HEADER_BYTES: usize = 108;
-/// Bytes of one row of the table: key hash u64, raw length u32.
+/// The size of one table row in bytes: a `u64` key hash and a `u32` uncompressed length.
 pub(super) const ROW_BYTES: usize = 12;
-/// The producer was told to resend an indeterminate batch elsewhere: it may be stored there too.
+/// Marks a batch that is resent to another region after an unknown outcome, and so may be stored in both.
 pub const FLAG_POSSIBLE_DUPLICATE: u32 = 1;
-/// The producer chose its name: it must have been opened, and its fence must stand in the partition.
+/// Marks a batch of a named producer. The partition accepts it only once the producer's epoch has been fenced there.
 pub const FLAG_NAMED_PRODUCER: u32 = 2;
 
-/// Every flag there is.
+/// All defined flags.
 const FLAGS: u32 = FLAG_POSSIBLE_DUPLICATE | FLAG_NAMED_PRODUCER;
 
-/// What holds for the whole batch.
+/// The fields that apply to all messages of a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BatchHeader {
     /// The compression of the body.
     pub codec: Codec,
-    /// Messages in the batch.
+    /// The number of messages.
     pub count: u32,
-    /// Stored bytes of the body.
+    /// The stored size of the body, in bytes.
     pub body_bytes: u32,
-    /// Bytes of the body once decompressed.
+    /// The decompressed size of the body, in bytes.
     pub raw_bytes: u32,
-    /// CRC32C of table and stored body.
+    /// The CRC32C of the table and the stored body.
     pub payload_crc: u32,
-    /// Who sends. Nil: nobody in particular, at-least-once.
+    /// The producer's id. A nil id means that the batch has no producer and is not deduplicated.
     pub producer: ProducerId,
     /// The epoch of the producer.
     pub epoch: u32,
     /// `FLAG_*` bits.
     pub flags: u32,
-    /// The sequence of the first message; the others follow densely.
+    /// The sequence of the first message. The others have consecutive sequences.
     pub first_sequence: u64,
-    /// When the producer made the batch, by its own clock. Informative.
+    /// When the producer built the batch, by its own clock. It is informational only.
     pub published_at: UnixMs,
-    /// Not to be delivered before. Zero: at once.
+    /// The earliest time at which subscriptions deliver the batch. Zero means immediately.
     pub deliver_at: UnixMs,
-    /// Not to be delivered after. Zero: never expires.
+    /// The time after which subscriptions no longer deliver the batch. Zero means that the topic's TTL applies.
     pub expire_at: UnixMs,
-    /// The regions this batch is for, sorted. Empty: as the namespace says.
+    /// The sorted names of the regions that the batch is restricted to. If empty, the namespace's regions apply.
     pub regions: Vec<String>,
 }
 
 impl BatchHeader {
-    /// Whether the producer chose its name, so that only an opened epoch may write.
+    /// Whether the batch is from a named producer, which can write only under an epoch that was opened.
     pub fn is_named(&self) -> bool {
         self.flags & FLAG_NAMED_PRODUCER != 0
     }
 
-    /// Bytes of header, table and body.
+    /// The size of the whole batch in bytes: header, table and body.
     pub fn total_bytes(&self) -> usize {
         self.header_bytes() + self.table_bytes() + self.body_bytes as usize
     }
 
-    /// Bytes of the header with its region set.
+    /// The size of the header in bytes, including its region set.
     pub fn header_bytes(&self) -> usize {
         HEADER_BYTES + self.regions.iter().map(|r| 1 + r.len()).sum::<usize>()
     }
 
-    /// Bytes of the table.
+    /// The size of the table in bytes.
     pub fn table_bytes(&self) -> usize {
         self.count as usize * ROW_BYTES
     }
 
-    /// The sequence after the last message.
+    /// The sequence that follows the batch's last message.
     pub fn next_sequence(&self) -> u64 {
         self.first_sequence.saturating_add(u64::from(self.count))
     }
 
-    /// Writes the header, with its checksum.
+    /// Appends the encoded header, including its checksum, to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&MAGIC);
         out.push(VERSION);
-        out.extend_from_slice(&[0; 4]); // checksum, below
+        out.extend_from_slice(&[0; 4]); // the checksum, which is filled in below
         out.extend_from_slice(&(self.header_bytes() as u16).to_le_bytes());
         out.push(0); // body format: Meridian records
         out.push(self.codec.to_wire());
@@ -105,7 +105,7 @@ impl BatchHeader {
         out[start + 4..start + 8].copy_from_slice(&crc.to_le_bytes());
     }
 
-    /// Reads a header from the front of `bytes` and checks its checksum and every bound.
+    /// Decodes the header at the start of `bytes`, and validates its checksum and all limits.
     pub fn decode(bytes: &[u8]) -> Result<Self, BatchError> {
         if bytes.len() < HEADER_BYTES {
             return Err(BatchError::Truncated { need: HEADER_BYTES, got: bytes.len() });
@@ -154,7 +154,7 @@ impl BatchHeader {
         Ok(header)
     }
 
-    /// Checks the payload's checksum. `bytes` is the whole batch.
+    /// Verifies the payload checksum. `bytes` must be the whole batch.
     pub fn verify_payload(&self, bytes: &[u8]) -> Result<(), BatchError> {
         match crc32c::crc32c(&bytes[self.header_bytes()..]) == self.payload_crc {
             true => Ok(()),

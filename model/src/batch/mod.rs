@@ -1,8 +1,7 @@
-//! The batch: the unit that producers send, Raft stores and readers get, byte for byte the same.
+//! The batch format, which producers send, Raft stores and readers receive as the same bytes.
 //!
-//! Layout, version 1, little-endian: a header protected by its own CRC32C, a table with key hash and raw
-//! length of each message, then the body, compressed or not. `docs/batch-format.md` specifies it byte
-//! by byte.
+//! Version 1 is little-endian. It has a header with its own CRC32C, a table with the key hash and uncompressed length
+//! of each message, and an optionally compressed body. `docs/batch-format.md` is the specification.
 
 mod body;
 mod builder;
@@ -16,7 +15,7 @@ pub use header::{BatchHeader, FLAG_NAMED_PRODUCER, FLAG_POSSIBLE_DUPLICATE, HEAD
 
 use bytes::Bytes;
 
-/// A batch whose header and checksums were verified. The bytes are kept verbatim.
+/// An encoded batch with a validated header. It keeps the original bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     header: BatchHeader,
@@ -24,14 +23,14 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Verifies everything: magic, lengths, limits, both checksums. The whole buffer must be one batch.
+    /// Validates the magic, lengths, limits and both checksums. `bytes` must be exactly one batch.
     pub fn verify(bytes: Bytes) -> Result<Self, BatchError> {
         let batch = Self::trust(bytes)?;
         batch.header.verify_payload(&batch.bytes)?;
         Ok(batch)
     }
 
-    /// Verifies the header and its checksum but not the payload's: for bytes that were verified before.
+    /// Like [`Batch::verify`], but skips the payload checksum. Use it for bytes that have already been verified.
     pub fn trust(bytes: Bytes) -> Result<Self, BatchError> {
         let header = BatchHeader::decode(&bytes)?;
         if header.total_bytes() != bytes.len() {
@@ -40,88 +39,88 @@ impl Batch {
         Ok(Self { header, bytes })
     }
 
-    /// Verifies the payload's checksum, where the batch was only trusted so far.
+    /// Verifies the payload checksum of a batch from [`Batch::trust`].
     pub fn verify_payload(&self) -> Result<(), BatchError> {
         self.header.verify_payload(&self.bytes)
     }
 
-    /// Refuses a batch with a message above [`crate::limits::DELIVERABLE_BYTES_MAX`], which no response could hold.
+    /// Fails if a message exceeds [`crate::limits::DELIVERABLE_BYTES_MAX`] and so would not fit into a response.
     pub fn check_deliverable(&self) -> Result<(), BatchError> {
         let max = crate::limits::DELIVERABLE_BYTES_MAX;
         if self.header.raw_bytes as usize <= max {
             return Ok(());
         }
         match table(self).map(|(_, bytes)| bytes as usize).find(|bytes| *bytes > max) {
-            Some(got) => Err(BatchError::Limit { what: "a decompressed message", got, max }),
+            Some(got) => Err(BatchError::Limit { what: "bytes of a decompressed message", got, max }),
             None => Ok(()),
         }
     }
 
-    /// What the header says.
+    /// The decoded header.
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }
 
-    /// The batch as sent and stored.
+    /// The encoded batch, as it is sent and stored.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The batch as sent and stored.
+    /// Returns the encoded batch, as it is sent and stored.
     pub fn into_bytes(self) -> Bytes {
         self.bytes
     }
 }
 
-/// Why bytes are not a batch. Nothing of such a batch is stored.
+/// The reason why a batch is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// Shorter than a header.
-    #[error("truncated: {got} bytes, a header needs {need}")]
+    /// The input is shorter than the header.
+    #[error("batch is truncated: it has {got} bytes, but its header needs {need}")]
     Truncated {
-        /// What is needed.
+        /// The size of the header, in bytes.
         need: usize,
-        /// What came.
+        /// The size of the input, in bytes.
         got: usize,
     },
-    /// Not a Meridian batch.
+    /// The input does not start with [`MAGIC`].
     #[error("bad magic: not a Meridian batch")]
     Magic,
-    /// A newer format than this build reads.
-    #[error("batch format version {0} is newer than this build understands")]
+    /// The batch has a format version that this build cannot read.
+    #[error("batch format version {0} is not supported by this build")]
     Version(u8),
-    /// The header's checksum differs.
-    #[error("header checksum differs: the batch was damaged on its way")]
+    /// The header does not match its checksum.
+    #[error("header checksum mismatch: the batch is corrupt")]
     HeaderCrc,
-    /// The payload's checksum differs.
-    #[error("payload checksum differs: the batch was damaged on its way")]
+    /// The table and body do not match their checksum.
+    #[error("payload checksum mismatch: the batch is corrupt")]
     PayloadCrc,
-    /// The lengths in the header do not add up.
-    #[error("the header speaks of {expected} bytes, {got} came")]
+    /// The lengths in the header do not match the input.
+    #[error("batch length mismatch: the header implies {expected} bytes, but there are {got}")]
     Length {
-        /// By the header.
+        /// The size according to the header, in bytes.
         expected: usize,
-        /// In fact.
+        /// The actual size, in bytes.
         got: usize,
     },
-    /// A bound of [`crate::limits`] is exceeded.
-    #[error("{what} is over its limit: {got}, the most is {max}")]
+    /// The batch exceeds one of the [`crate::limits`].
+    #[error("limit exceeded for {what}: {got}, maximum {max}")]
     Limit {
-        /// Which bound.
+        /// The quantity that is limited.
         what: &'static str,
-        /// What came.
+        /// Its value in the batch.
         got: usize,
-        /// The bound.
+        /// The limit, inclusive.
         max: usize,
     },
-    /// An unknown codec, body format or reserved field.
+    /// The batch uses an unknown codec, body format or flag, or a reserved field.
     #[error("{0} is not supported by this build")]
     Unsupported(&'static str),
-    /// The body does not decompress, or is not what the table says.
+    /// The body cannot be decompressed, or does not match the table.
     #[error("malformed body: {0}")]
     Body(&'static str),
-    /// A batch without messages.
-    #[error("the batch holds no messages")]
+    /// The batch has no messages.
+    #[error("the batch contains no messages")]
     Empty,
 }
 

@@ -1,4 +1,4 @@
-//! A batch survives the round trip, and no damaged byte goes unnoticed.
+//! Tests that batches round-trip and that corruption is detected.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -24,7 +24,7 @@ fn build(codec: Codec, messages: &[Message]) -> Batch {
 
 proptest! {
     #[test]
-    fn messages_come_back_as_they_went(codec in any_codec(), messages in prop::collection::vec(any_message(), 1..20)) {
+    fn messages_round_trip(codec in any_codec(), messages in prop::collection::vec(any_message(), 1..20)) {
         let batch = build(codec, &messages);
         let read = Batch::verify(batch.bytes().clone()).expect("verifies");
         prop_assert_eq!(read.header().next_sequence(), 42 + messages.len() as u64);
@@ -34,7 +34,10 @@ proptest! {
     }
 
     #[test]
-    fn one_flipped_bit_is_always_found(codec in any_codec(), messages in prop::collection::vec(any_message(), 1..5), at in any::<prop::sample::Index>(), bit in 0u8..8) {
+    fn flipped_bit_is_always_detected(
+        codec in any_codec(), messages in prop::collection::vec(any_message(), 1..5),
+        at in any::<prop::sample::Index>(), bit in 0u8..8
+    ) {
         let batch = build(codec, &messages);
         let mut bytes = batch.bytes().to_vec();
         let at = at.index(bytes.len());
@@ -43,20 +46,22 @@ proptest! {
     }
 
     #[test]
-    fn truncation_is_always_found(messages in prop::collection::vec(any_message(), 1..5), keep in any::<prop::sample::Index>()) {
+    fn truncation_is_always_detected(
+        messages in prop::collection::vec(any_message(), 1..5), keep in any::<prop::sample::Index>()
+    ) {
         let batch = build(Codec::Lz4, &messages);
         let keep = keep.index(batch.bytes().len());
         prop_assert!(Batch::verify(batch.bytes().slice(..keep)).is_err());
     }
 
     #[test]
-    fn any_bytes_are_refused_without_panic(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
+    fn arbitrary_bytes_are_rejected_without_panic(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
         prop_assert!(Batch::verify(Bytes::from(bytes)).is_err());
     }
 }
 
 #[test]
-fn a_decompression_bomb_is_refused_by_its_header() {
+fn decompression_bomb_is_rejected_by_its_header() {
     let header = BatchHeader { count: 1, raw_bytes: u32::MAX, codec: Codec::Zstd, ..Default::default() };
     let mut bytes = Vec::new();
     header.encode(&mut bytes);
@@ -64,16 +69,16 @@ fn a_decompression_bomb_is_refused_by_its_header() {
     assert!(matches!(Batch::verify(Bytes::from(bytes)), Err(BatchError::Limit { .. })));
 }
 
-/// A message as full of properties as it may be, with so many more, can die: what is said of its letter comes on top.
+/// A message with the maximum number of properties can be dead-lettered, because dead-letter properties do not count.
 #[test]
-fn a_letter_of_the_fullest_message_is_read_and_one_property_more_is_not() {
+fn dead_letter_properties_do_not_count_towards_the_limit() {
     let own = || (0..limits::PROPERTIES_MAX).map(|number| (format!("p{number}"), Bytes::from("v")));
-    let said = || letter::PROPERTIES.iter().map(|name| ((*name).to_owned(), Bytes::from("v")));
-    let letter = Message { properties: own().chain(said()).collect(), ..Message::new("m") };
+    let added = || letter::PROPERTIES.iter().map(|name| ((*name).to_owned(), Bytes::from("v")));
+    let letter = Message { properties: own().chain(added()).collect(), ..Message::new("m") };
     assert_eq!(letter.check(), Ok(()), "it can be published again");
     assert_eq!(decode_messages(&build(Codec::Lz4, std::slice::from_ref(&letter))), Ok(vec![letter]));
     for name in ["p64", letter::PROPERTIES[0]] {
-        let more = said().take(3).chain([(name.to_owned(), Bytes::new())]).chain(own());
+        let more = added().take(3).chain([(name.to_owned(), Bytes::new())]).chain(own());
         let message = Message { properties: more.collect(), ..Message::new("m") };
         let is_own = !letter::PROPERTIES.contains(&name);
         assert_eq!(decode_messages(&build(Codec::None, &[message])).is_err(), is_own, "{name}");
@@ -81,7 +86,7 @@ fn a_letter_of_the_fullest_message_is_read_and_one_property_more_is_not() {
 }
 
 #[test]
-fn a_flag_that_nobody_knows_is_refused() {
+fn unknown_flag_is_rejected() {
     for bit in 2..32 {
         let header = BatchHeader { count: 1, flags: 1 << bit, ..Default::default() };
         let mut bytes = Vec::new();
@@ -91,26 +96,26 @@ fn a_flag_that_nobody_knows_is_refused() {
 }
 
 #[test]
-fn raw_bytes_that_are_not_there_are_noticed_without_compression_too() {
-    let honest = build(Codec::None, &[Message::new("hello")]);
-    let mut header = honest.header().clone();
-    let payload = honest.bytes().slice(header.header_bytes()..);
+fn wrong_raw_length_is_detected_without_compression() {
+    let valid = build(Codec::None, &[Message::new("hello")]);
+    let mut header = valid.header().clone();
+    let payload = valid.bytes().slice(header.header_bytes()..);
     header.raw_bytes += 1;
     let mut bytes = Vec::new();
     header.encode(&mut bytes);
     bytes.extend_from_slice(&payload);
-    let lying = Batch::verify(Bytes::from(bytes)).expect("sound, but for what it announces");
-    assert_eq!(decode_messages(&lying), Err(BatchError::Body("raw length")));
+    let inflated = Batch::verify(Bytes::from(bytes)).expect("valid apart from its raw length");
+    assert_eq!(decode_messages(&inflated), Err(BatchError::Body("raw length")));
 }
 
 #[test]
-fn incompressible_bodies_are_stored_as_they_are() {
+fn incompressible_body_is_stored_uncompressed() {
     let batch = build(Codec::Lz4, &[Message::new(vec![7u8, 1, 9, 4])]);
     assert_eq!(batch.header().codec, Codec::None);
 }
 
 #[test]
-fn a_builder_that_is_used_again_forgets_what_it_held() {
+fn reused_builder_starts_empty() {
     let mut builder = BatchBuilder::new(Codec::Lz4).producer(ProducerId::from_u128(7), 3, 42);
     let long = Message::new(vec![7u8; 5_000]);
     builder.push(&long);

@@ -1,43 +1,43 @@
-//! Who may read along: plaintext stays on this machine unless told otherwise in plain words.
+//! Rejects plaintext listeners beyond loopback, unless the configuration explicitly allows them.
 
 use std::net::IpAddr;
 
 use super::{Config, ConfigError};
 
-/// Whether `host:port` is of this machine alone. A name other than `localhost` may lead anywhere.
+/// Whether `host:port` is a loopback address. Host names other than `localhost` count as remote.
 fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Refuses plaintext on a listener that others reach. The metrics listener never has TLS, so it counts whether
-/// or not the others do.
+/// Rejects a plaintext listener that other machines can reach. The metrics listener never uses TLS, so it is checked
+/// even if `[tls]` is set.
 pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
     let listen = &config.listen;
     if listen.plaintext_beyond_loopback {
         return Ok(());
     }
-    let spoken = [
+    let listeners = [
         ("listen.client", Some(&listen.client)),
         ("listen.raft", Some(&listen.raft)),
         ("listen.admin", listen.admin.as_ref()),
         ("listen.geo", listen.geo.as_ref()),
     ];
-    let plain = spoken.into_iter().filter(|_| config.tls.is_none());
+    let plain = listeners.into_iter().filter(|_| config.tls.is_none());
     let all = plain.chain([("listen.metrics", listen.metrics.as_ref())]);
     for (field, address) in all {
         let Some(address) = address.filter(|address| !is_loopback(address)) else { continue };
-        let way = match field {
-            "listen.metrics" => "metrics are served without TLS: listen on loopback and scrape from there",
+        let remedy = match field {
+            "listen.metrics" => "listen on loopback and scrape from there (metrics never use TLS)",
             _ => {
-                "set up TLS: `meridian certificates` makes certificates, and `[tls]` with `certificate`, `key` \
-                 and `ca` names them"
+                "set up TLS (create certificates with `meridian certificates`, and set `certificate`, `key` \
+                 and `ca` under `[tls]`)"
             }
         };
         let why = format!(
-            "{address} can be reached from other machines, and what is said there would not be encrypted. \
-             Either {way}, or say `plaintext_beyond_loopback = true` under `[listen]` if you trust the network"
+            "{address} can be reached from other machines, and its traffic would not be encrypted. \
+             Either {remedy}, or set `plaintext_beyond_loopback = true` under `[listen]` if you trust the network"
         );
         return Err(ConfigError::Value { field, why });
     }
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_this_machine_is_loopback() {
+    fn loopback_detection_accepts_only_local_addresses() {
         for here in ["127.0.0.1:1", "127.9.8.7:1", "localhost:1", "[::1]:1"] {
             assert!(is_loopback(here), "{here}");
         }

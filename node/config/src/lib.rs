@@ -1,4 +1,7 @@
-//! The configuration file of `meridian serve`. Unknown keys are refused; every default is written down here.
+//! The configuration file of `meridian serve`, with its defaults and validation.
+//!
+//! Unknown keys are rejected. The doc comment of each key is its entry in the configuration reference, and so must be
+//! understandable on its own.
 #![forbid(unsafe_code)]
 
 mod exposure;
@@ -9,8 +12,8 @@ mod tls;
 
 use std::path::{Path, PathBuf};
 
+use meridian_api::GroupConfig;
 use meridian_model::feature::{FeatureLevel, LevelRange};
-use meridian_raft::GroupConfig;
 use serde::{Deserialize, Serialize};
 
 pub use geo::GeoConfig;
@@ -18,168 +21,182 @@ pub use limits::{LimitsConfig, WINDOW_BYTES_MAX, WINDOW_BYTES_MIN};
 pub use membership::MembershipConfig;
 pub use tls::{ClientCertificates, TlsConfig};
 
-/// Everything a node must be told.
+/// The configuration of one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// This node.
+    /// The node's identity and data directory.
     pub node: NodeConfig,
-    /// The cluster it founds or joins.
+    /// The cluster that the node forms or joins.
     pub cluster: ClusterConfig,
-    /// Where it listens.
+    /// The node's listeners and the addresses that it advertises.
     pub listen: ListenConfig,
-    /// Who it is and whom it trusts. Absent: nothing is encrypted.
+    /// The certificates for TLS. Without this section, no connection is encrypted.
     #[serde(default)]
     pub tls: Option<TlsConfig>,
-    /// The region it is. Absent: none, and no other region is linked.
+    /// The cluster's region name. Without this section, the cluster cannot be linked to other regions.
     #[serde(default)]
     pub geo: Option<GeoConfig>,
-    /// Timing of Raft.
+    /// Raft timeouts and the log cache.
     #[serde(default)]
     pub raft: RaftConfig,
-    /// How copies and leaders move.
+    /// The automatic movement of replicas and leaders between nodes.
     #[serde(default)]
     pub membership: MembershipConfig,
-    /// The disk.
+    /// Storage caches and disk space limits.
     #[serde(default)]
     pub storage: StorageConfig,
-    /// Bounds on load.
+    /// Limits on connections, requests and their memory.
     #[serde(default)]
     pub limits: LimitsConfig,
-    /// What it says.
+    /// The format and level of the node's log output.
     #[serde(default)]
     pub log: LogConfig,
 }
 
-/// `[node]`
+/// The `[node]` section.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
-    /// Its number, from 1, unique in the cluster and kept for ever.
+    /// Node id, from 1 and unique in the cluster. It is tied to the data directory and cannot be changed.
     pub id: u64,
-    /// Its failure zone: copies of a partition are spread over zones.
+    /// Failure zone of the node, such as a rack or an availability zone. A partition's replicas are spread over
+    /// zones.
     #[serde(default = "default_zone")]
     pub zone: String,
-    /// The folder for its data. Made if missing.
+    /// Path of the data directory, which is created if it is missing.
     pub data: PathBuf,
-    /// Written, as JSON with its addresses and pid, once it listens.
+    /// Path of a file that the node writes once it is listening. The file contains JSON with the node's id, addresses
+    /// and process id.
     #[serde(default)]
     pub ready_file: Option<PathBuf>,
 }
 
-/// `[cluster]`
+/// The `[cluster]` section.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterConfig {
-    /// Its name. Nodes of clusters with other names are refused.
+    /// Name of the cluster. Nodes with another cluster name are rejected. With TLS it must be usable in a host name
+    /// and at most 63 bytes long.
     pub name: String,
-    /// The nodes that found the cluster: the same list on each of them.
-    pub nodes: Vec<FounderConfig>,
-    /// The feature level at which a new cluster starts. Absent: the highest that all seed nodes support. It has no
-    /// effect on a cluster that exists.
+    /// The seed nodes that form the cluster. The list must be identical on all of them.
+    pub nodes: Vec<SeedNodeConfig>,
+    /// Feature level at which a new cluster starts. If absent, it is the highest that all seed nodes support. It has
+    /// no effect on an existing cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initial_feature_level: Option<FeatureLevel>,
 }
 
-/// `[[cluster.nodes]]`
+/// One seed node in `cluster.nodes`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct FounderConfig {
-    /// The node's number.
+pub struct SeedNodeConfig {
+    /// Id of the seed node, equal to its `node.id`.
     pub id: u64,
-    /// `host:port` of its client listener, as clients reach it.
+    /// Address (`host:port`) at which clients reach the seed node.
     pub client: String,
-    /// `host:port` of its raft listener, as nodes reach it.
+    /// Address (`host:port`) at which other nodes reach the seed node's Raft listener.
     pub raft: String,
-    /// Its failure zone.
+    /// Failure zone of the seed node.
     #[serde(default = "default_zone")]
     pub zone: String,
 }
 
-/// `[listen]`
+/// The `[listen]` section.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ListenConfig {
-    /// `host:port` for clients. Port 0: any.
+    /// Address (`host:port`) of the listener for clients. Port 0 picks a free port.
     pub client: String,
-    /// `host:port` for nodes. Port 0: any.
+    /// Address (`host:port`) of the listener for other nodes of the cluster. Port 0 picks a free port.
     pub raft: String,
-    /// `host:port` for operators. Absent: they are served on `client`; otherwise only here.
+    /// Address (`host:port`) of a separate listener for the admin API, which is then served only there. If absent,
+    /// the client listener serves it.
     #[serde(default)]
     pub admin: Option<String>,
-    /// `host:port` for `/metrics` and `/healthz`. Absent: not served.
+    /// Address (`host:port`) of the HTTP listener for `/metrics` and `/healthz`, which never uses TLS. If absent,
+    /// they are not served.
     #[serde(default)]
     pub metrics: Option<String>,
-    /// `host:port` for other regions. Port 0: any. Absent: they are not served here.
+    /// Address (`host:port`) of the listener for other regions. Port 0 picks a free port. Requires `geo.region`. If
+    /// absent, the node accepts no connections from other regions.
     #[serde(default)]
     pub geo: Option<String>,
-    /// As clients shall reach this node, where that differs from `client`.
+    /// Address (`host:port`) that clients are told to connect to. If absent, it is derived from `listen.client` and
+    /// the node's entry in `cluster.nodes`.
     #[serde(default)]
     pub advertise_client: Option<String>,
-    /// As nodes shall reach this node, where that differs from `raft`.
+    /// Address (`host:port`) that other nodes are told to connect to. If absent, it is derived from `listen.raft` and
+    /// the node's entry in `cluster.nodes`.
     #[serde(default)]
     pub advertise_raft: Option<String>,
-    /// As other regions shall reach this node, where that differs from `geo`.
+    /// Geo address (`host:port`) that is written to `node.ready_file`. It has no other effect, because other regions
+    /// connect to the endpoints of their links. Requires `listen.geo`.
     #[serde(default)]
     pub advertise_geo: Option<String>,
-    /// Listens beyond loopback without TLS. For networks that are trusted.
+    /// Allows listeners without TLS on addresses other than loopback. Use it only on a trusted network.
     #[serde(default)]
     pub plaintext_beyond_loopback: bool,
 }
 
-/// `[raft]`
+/// The `[raft]` section.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RaftConfig {
-    /// How often a leader says that it lives, in milliseconds.
+    /// Interval between the heartbeats of an active group's leader, in milliseconds.
     pub heartbeat_ms: u64,
-    /// The shortest silence after which a follower stands for election, in milliseconds.
+    /// Minimum election timeout in milliseconds, counted from the end of the leader lease. Must be more than twice
+    /// `raft.heartbeat_ms`.
     pub election_ms_min: u64,
-    /// The longest, in milliseconds.
+    /// Maximum election timeout and length of the leader lease, in milliseconds. Must be above
+    /// `raft.election_ms_min`. A node that is silent for half of it is suspected of having failed.
     pub election_ms_max: u64,
-    /// Memory for the recent entries of all groups, in bytes.
+    /// Size of the cache of recent log entries for all groups together, in bytes. A quarter is reserved for unapplied
+    /// entries.
     pub tail_bytes: usize,
 }
 
-/// `[storage]`
+/// The `[storage]` section.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct StorageConfig {
-    /// Memory for cached blocks, in bytes.
+    /// Memory for RocksDB's block cache, in bytes.
     pub cache_bytes: usize,
-    /// Memory for what is not yet in files, in bytes.
+    /// Memory for all RocksDB memtables together, in bytes. A journal file is two thirds of this, from 1 to 128 MiB,
+    /// and crash recovery replays about one file.
     pub memtable_bytes: usize,
-    /// What was written last and is left in the page cache, in bytes. Whoever reads further back reads from the disk,
-    /// and leaves a quarter as much there.
+    /// Amount of recently written journal data that is left in the operating system's page cache, in bytes. Readers
+    /// that lag further read from disk, and keep another quarter of this amount cached.
     pub page_cache_bytes: usize,
-    /// Publishing stops where the disk is fuller than this, in percent.
+    /// Disk usage above which publishes fail with `DISK_FULL`, in percent from 1 to 100.
     pub watermark_percent: u8,
-    /// Publishing stops where less than this is free, in bytes.
+    /// Free disk space below which publishes fail with `DISK_FULL`, in bytes. On small disks it is lowered to a tenth
+    /// of the disk.
     pub free_bytes_min: u64,
-    /// Bytes of a partition up to which retention waits for other regions that lack messages of it.
+    /// Partition size up to which retention keeps messages that linked regions have not received yet, in bytes.
     pub unshipped_bytes_max: u64,
-    /// Never sync. For tests that must see data lost; never for data.
+    /// Disables syncing to disk, so that a power loss can lose acknowledged messages. For tests only.
     pub unsafe_no_sync: bool,
 }
 
-/// `[log]`
+/// The `[log]` section.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LogConfig {
-    /// `human` or `json`.
+    /// Format of log lines: `human` or `json`.
     pub format: LogFormat,
-    /// `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,meridian_raft=debug`.
+    /// Log level: `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,meridian_raft=debug`.
     pub level: String,
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Plain text, coloured on a terminal unless `NO_COLOR` is set.
     #[default]
     Human,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -219,37 +236,37 @@ impl Default for LogConfig {
     }
 }
 
-/// Why a configuration is refused.
+/// The reason why a configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read {path}: {error}")]
     Read {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         error: std::io::Error,
     },
-    /// It is no valid TOML, or has an unknown or missing key.
+    /// The file is not valid TOML, has an unknown or missing key, or has a value of the wrong type.
     #[error("{path}: {error}")]
     Parse {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// Where and why.
+        /// The location and cause.
         error: Box<toml::de::Error>,
     },
-    /// A value makes no sense.
+    /// A key has an invalid value.
     #[error("{field}: {why}")]
     Value {
-        /// The key.
+        /// The key, with its section.
         field: &'static str,
-        /// What is wrong with it.
+        /// What is wrong with the value.
         why: String,
     },
 }
 
 impl Config {
-    /// Reads and checks a file.
+    /// Reads, parses and validates a configuration file.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let text = std::fs::read_to_string(path)
             .map_err(|error| ConfigError::Read { path: path.to_path_buf(), error })?;
@@ -259,33 +276,36 @@ impl Config {
         Ok(config)
     }
 
-    /// Checks what the types do not.
+    /// Validates the values and their combinations, and returns the first error.
     pub fn check(&self) -> Result<(), ConfigError> {
         let wrong = |field, why: String| Err(ConfigError::Value { field, why });
         if self.node.id == 0 {
-            return wrong("node.id", "numbers begin at 1".into());
+            return wrong("node.id", "must be at least 1".into());
         }
         if self.cluster.nodes.is_empty() {
-            return wrong("cluster.nodes", "name at least one founding node".into());
+            return wrong("cluster.nodes", "must list at least one seed node".into());
         }
         let mut ids: Vec<u64> = self.cluster.nodes.iter().map(|node| node.id).collect();
         ids.sort_unstable();
         if ids.windows(2).any(|pair| pair[0] == pair[1]) || ids[0] == 0 {
-            return wrong("cluster.nodes", "each node needs a number of its own, from 1".into());
+            return wrong("cluster.nodes", "node ids must be unique and at least 1".into());
         }
         if let Err(error) = meridian_model::name::check("cluster.name", &self.cluster.name) {
-            return wrong("cluster.name", error.to_string());
+            return wrong("cluster.name", error.to_string().trim_start_matches("cluster.name: ").into());
         }
         if self.cluster.initial_feature_level.is_some_and(|level| !LevelRange::SUPPORTED.contains(level)) {
             return wrong("cluster.initial_feature_level", format!("must be {}", LevelRange::SUPPORTED));
         }
         let raft = self.raft;
-        // A replica stands by its own timer after the lease and this: after more than two heartbeats.
+        // A follower's timer starts an election after the lease plus this timeout, which must outlast two heartbeats.
         if raft.heartbeat_ms == 0 || raft.election_ms_min <= 2 * raft.heartbeat_ms {
-            return wrong("raft.election_ms_min", "must be more than two heartbeats".into());
+            return wrong(
+                "raft.election_ms_min",
+                "must be above twice raft.heartbeat_ms, which must not be 0".into(),
+            );
         }
         if raft.election_ms_max <= raft.election_ms_min {
-            return wrong("raft.election_ms_max", "must be above election_ms_min".into());
+            return wrong("raft.election_ms_max", "must be above raft.election_ms_min".into());
         }
         if !(1..=100).contains(&self.storage.watermark_percent) {
             return wrong("storage.watermark_percent", "must be from 1 to 100".into());
@@ -298,7 +318,7 @@ impl Config {
         exposure::check(self)
     }
 
-    /// Timing for the groups.
+    /// The timeouts for the node's Raft groups.
     pub fn timing(&self) -> GroupConfig {
         GroupConfig {
             heartbeat_ms: self.raft.heartbeat_ms,
@@ -325,22 +345,22 @@ mod tests {
     "#;
 
     #[test]
-    fn defaults_fill_what_is_not_said() {
+    fn omitted_keys_get_defaults() {
         let config: Config = toml::from_str(GOOD).expect("parses");
-        config.check().expect("makes sense");
+        config.check().expect("valid");
         assert_eq!(config.storage.watermark_percent, 95);
         assert!(!config.storage.unsafe_no_sync);
     }
 
     #[test]
-    fn unknown_keys_are_refused() {
+    fn unknown_keys_are_rejected() {
         let error = toml::from_str::<Config>(&GOOD.replace("id = 1\n", "id = 1\n colour = 2\n"))
             .expect_err("refused");
         assert!(error.to_string().contains("colour"), "{error}");
     }
 
     #[test]
-    fn senseless_values_are_named() {
+    fn invalid_value_error_names_its_key() {
         let mut config: Config = toml::from_str(GOOD).expect("parses");
         config.raft.election_ms_min = 10;
         assert!(config.check().expect_err("refused").to_string().starts_with("raft.election_ms_min"));
@@ -348,57 +368,57 @@ mod tests {
 
     const TLS: &str = "\n[tls]\ncertificate = \"c\"\nkey = \"k\"\nca = \"a\"\n";
 
-    fn refusal(text: &str) -> String {
+    fn check_error(text: &str) -> String {
         let config: Config = toml::from_str(text).expect("parses");
         config.check().err().map(|error| error.to_string()).unwrap_or_default()
     }
 
     #[test]
-    fn plaintext_beyond_loopback_is_refused_unless_told_so() {
+    fn plaintext_beyond_loopback_is_rejected_unless_allowed() {
         let beyond = GOOD.replace("raft = \"127.0.0.1:0\"", "raft = \"0.0.0.0:0\"");
-        let refused = refusal(&beyond);
+        let refused = check_error(&beyond);
         assert!(refused.starts_with("listen.raft"), "{refused}");
         assert!(refused.contains("plaintext_beyond_loopback = true"), "{refused}");
         assert!(refused.contains("meridian certificates"), "{refused}");
-        assert_eq!(refusal(&format!("{beyond}\nplaintext_beyond_loopback = true\n")), "");
-        assert_eq!(refusal(&format!("{beyond}{TLS}")), "");
+        assert_eq!(check_error(&format!("{beyond}\nplaintext_beyond_loopback = true\n")), "");
+        assert_eq!(check_error(&format!("{beyond}{TLS}")), "");
     }
 
     #[test]
-    fn metrics_beyond_loopback_are_refused_even_with_tls() {
-        let refused = refusal(&format!("{GOOD}\nmetrics = \"0.0.0.0:0\"\n{TLS}"));
+    fn metrics_beyond_loopback_are_rejected_even_with_tls() {
+        let refused = check_error(&format!("{GOOD}\nmetrics = \"0.0.0.0:0\"\n{TLS}"));
         assert!(refused.starts_with("listen.metrics"), "{refused}");
     }
 
     const GEO: &str = "\n[geo]\nregion = \"eu\"\n";
 
     #[test]
-    fn a_listener_for_other_regions_needs_the_name_of_this_one() {
+    fn geo_listener_requires_a_region_name() {
         let listening = format!("{GOOD}\ngeo = \"127.0.0.1:0\"\n");
-        assert!(refusal(&listening).starts_with("listen.geo"), "{}", refusal(&listening));
-        assert_eq!(refusal(&format!("{listening}{GEO}")), "");
-        assert_eq!(refusal(&format!("{GOOD}{GEO}")), "", "a node may leave other regions to its peers");
-        let nowhere = refusal(&format!("{GOOD}\nadvertise_geo = \"m1.example:7175\"\n{GEO}"));
+        assert!(check_error(&listening).starts_with("listen.geo"), "{}", check_error(&listening));
+        assert_eq!(check_error(&format!("{listening}{GEO}")), "");
+        assert_eq!(check_error(&format!("{GOOD}{GEO}")), "", "a node in a region needs no geo listener");
+        let nowhere = check_error(&format!("{GOOD}\nadvertise_geo = \"m1.example:7175\"\n{GEO}"));
         assert!(nowhere.starts_with("listen.advertise_geo"), "{nowhere}");
     }
 
     #[test]
-    fn other_regions_are_not_spoken_to_in_plaintext_beyond_loopback() {
+    fn geo_listener_beyond_loopback_requires_tls() {
         let beyond = format!("{GOOD}\ngeo = \"0.0.0.0:0\"\n{GEO}");
-        assert!(refusal(&beyond).starts_with("listen.geo"), "{}", refusal(&beyond));
-        assert_eq!(refusal(&format!("{beyond}{TLS}")), "");
+        assert!(check_error(&beyond).starts_with("listen.geo"), "{}", check_error(&beyond));
+        assert_eq!(check_error(&format!("{beyond}{TLS}")), "");
     }
 
     #[test]
-    fn a_region_has_a_name_that_fits() {
+    fn invalid_region_name_is_rejected() {
         let error =
             toml::from_str::<Config>(&format!("{GOOD}\n[geo]\nregion = \"e u\"\n")).expect_err("refused");
         assert!(error.to_string().contains("region"), "{error}");
     }
 
     #[test]
-    fn a_cluster_with_tls_needs_a_name_fit_for_a_host() {
-        let refused = refusal(&format!("{}{TLS}", GOOD.replace("\"test\"", "\"test-\"")));
+    fn cluster_name_must_be_a_valid_host_name_with_tls() {
+        let refused = check_error(&format!("{}{TLS}", GOOD.replace("\"test\"", "\"test-\"")));
         assert!(refused.starts_with("cluster.name"), "{refused}");
     }
 }

@@ -1,4 +1,4 @@
-//! `[limits]`: bounds on load, and the arithmetic that keeps them within memory.
+//! The `[limits]` section, which bounds a node's connections, requests and their memory.
 
 use meridian_model::limits::{BATCH_BYTES_MAX, RPC_BYTES_MAX};
 use serde::{Deserialize, Serialize};
@@ -6,64 +6,71 @@ use serde::{Deserialize, Serialize};
 use super::ConfigError;
 
 const MIB: usize = 1024 * 1024;
-/// What a connection may have unread at least: below, every large batch would stall on the way.
+/// The smallest HTTP/2 window of a connection. With less, every large batch would stall in transit.
 pub const WINDOW_BYTES_MIN: usize = 64 * 1024;
-/// What it may have unread at most, however few connections there may be.
+/// The largest HTTP/2 window of a connection, however few connections are allowed.
 pub const WINDOW_BYTES_MAX: usize = 16 * MIB;
 
-/// `[limits]`
+/// The `[limits]` section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LimitsConfig {
-    /// Bytes of batches in flight on this node.
+    /// Maximum total size of the batches that the node has admitted but not yet acknowledged, in bytes. At least
+    /// 2 MiB and below 4 GiB.
     pub inflight_bytes: usize,
-    /// Bytes of batches that a client is told it may leave unanswered on one publish stream.
+    /// Credit granted to each publish stream: the size of the batches that may await a response, in bytes. A client
+    /// that exceeds it is still bounded by `limits.inflight_bytes`.
     pub stream_credit_bytes: u64,
-    /// Bytes of requests that clients have begun to send and that are not admitted yet, of all connections
-    /// together. Taken before anything is decoded.
+    /// Maximum total size of the client requests that are being received and are not admitted yet, in bytes. It is
+    /// charged before a request is decoded. At least 8 MiB and below 4 GiB.
     pub receiving_bytes: usize,
-    /// Bytes of pages that readers have been given and not taken yet, of all readers together.
+    /// Maximum total size of the data that has been read for readers and consumers and that they have not taken yet,
+    /// in bytes. Data counts twice, as read and as encoded. At least 8 MiB and below 4 GiB.
     pub reading_bytes: usize,
-    /// Requests of clients under way at once, streams included, of all connections together.
+    /// Maximum number of concurrent client requests on the node, including streams.
     pub requests_max: usize,
-    /// Requests under way at once on one connection, of any listener.
+    /// Maximum number of concurrent requests on one connection to any listener. The geo listener allows at most 8.
     pub streams_per_connection_max: u32,
-    /// How long a call may take until its answer begins, in milliseconds, and a message of a client from its first
-    /// byte to its last. Streams may last.
+    /// Maximum time until a response starts, and maximum time to receive one request message from its first byte to
+    /// its last, in milliseconds. Streams can last longer. It also applies to the geo listener.
     pub request_ms_max: u64,
-    /// Connections to the client listener.
+    /// Maximum number of connections to the client listener.
     pub client_connections_max: usize,
-    /// The same from one remote address.
+    /// Maximum number of connections to the client listener from one remote address.
     pub client_connections_per_address_max: usize,
-    /// Bytes that arrived and nobody read yet, of all connections to the client listener together: each gets its
-    /// share as its HTTP/2 window.
+    /// Sum of the HTTP/2 receive windows of all client connections, in bytes. Each gets this divided by
+    /// `limits.client_connections_max`, which must be at least 64 KiB and is capped at 16 MiB.
     pub client_window_bytes: usize,
-    /// Connections to the raft listener. Clients never take one of these.
+    /// Maximum number of connections to the Raft listener. Client connections do not count towards it.
     pub raft_connections_max: usize,
-    /// The same from one remote address.
+    /// Maximum number of connections to the Raft listener from one remote address.
     pub raft_connections_per_address_max: usize,
-    /// As `client_window_bytes`, for the raft listener.
+    /// Sum of the HTTP/2 receive windows of all connections to the Raft listener, in bytes. Each gets this divided by
+    /// `limits.raft_connections_max`, which must be at least 64 KiB and is capped at 16 MiB.
     pub raft_window_bytes: usize,
-    /// Authenticated connections to the geo listener: each node of another region has one, and more for a moment.
+    /// Maximum number of authenticated connections to the geo listener. Allow one for each node of each linked
+    /// region, plus spares for reconnections.
     pub geo_connections_max: usize,
-    /// Connections to the geo listener that have not authenticated yet. A new one evicts an older one.
+    /// Maximum number of connections to the geo listener that have not authenticated yet. At the limit, a new
+    /// connection evicts an older one.
     pub geo_unauthenticated_connections_max: usize,
-    /// As `client_window_bytes`, for the geo listener. A share over the time there and back is the most that a node of
-    /// another region can ship.
+    /// Sum of the HTTP/2 receive windows of all connections to the geo listener, in bytes. Each gets this divided by
+    /// `limits.geo_connections_max`, which must be at least 64 KiB and is capped at 16 MiB. A remote node can send
+    /// one window per round trip.
     pub geo_window_bytes: usize,
-    /// Connections to the admin listener, where there is one.
+    /// Maximum number of connections to the admin listener, if `listen.admin` is set.
     pub admin_connections_max: usize,
-    /// Connections to the metrics listener, where there is one. A new one evicts an older one.
+    /// Maximum number of connections to the metrics listener. At the limit, a new connection evicts an older one.
     pub metrics_connections_max: usize,
-    /// Time from accepting a connection to its first complete HTTP/2 preface, TLS included, in milliseconds. On the geo
-    /// listener: to its authentication.
+    /// Maximum time from accepting a connection to receiving its HTTP/2 preface, including the TLS handshake, in
+    /// milliseconds. On the geo listener, it is the time until the connection has authenticated.
     pub handshake_ms_max: u64,
-    /// How long a connection of a client or another region may have no request under way, in milliseconds.
+    /// Maximum time that a client or geo connection can stay open without an active request, in milliseconds.
     pub idle_ms_max: u64,
-    /// Time between pings of this node to whoever is connected, and how long the answer may take, in milliseconds.
+    /// Interval of the node's HTTP/2 pings on accepted connections, and timeout for their replies, in milliseconds.
     pub keepalive_ms: u64,
-    /// PING, SETTINGS and other frames that carry nothing, from one connection within a second. For what is written to
-    /// it there are more.
+    /// Maximum number of PING, SETTINGS and other empty HTTP/2 frames per second from one connection. One more is
+    /// allowed for every 32 bytes sent to it, because gRPC clients ping as they receive.
     pub control_frames_per_second_max: u32,
 }
 
@@ -96,24 +103,24 @@ impl Default for LimitsConfig {
     }
 }
 
-/// The share of one of `connections` in `bytes`.
+/// Divides `bytes` among `connections`, up to `WINDOW_BYTES_MAX` each.
 fn window(bytes: usize, connections: usize) -> u32 {
     (bytes / connections.max(1)).min(WINDOW_BYTES_MAX) as u32
 }
 
 impl LimitsConfig {
-    /// What a connection of a client may have unread, in bytes. Times the connections it is within
+    /// The HTTP/2 window of one client connection, in bytes. The windows of all connections fit into
     /// `client_window_bytes`.
     pub fn client_window(&self) -> u32 {
         window(self.client_window_bytes, self.client_connections_max)
     }
 
-    /// The same for a connection of a node.
+    /// The HTTP/2 window of one connection to the Raft listener, in bytes.
     pub fn raft_window(&self) -> u32 {
         window(self.raft_window_bytes, self.raft_connections_max)
     }
 
-    /// The same for a connection of another region.
+    /// The HTTP/2 window of one connection to the geo listener, in bytes.
     pub fn geo_window(&self) -> u32 {
         window(self.geo_window_bytes, self.geo_connections_max)
     }
@@ -138,22 +145,28 @@ impl LimitsConfig {
             ("limits.control_frames_per_second_max", self.control_frames_per_second_max as usize),
         ] {
             if value == 0 {
-                return wrong(field, "must be more than nothing");
+                return wrong(field, "must be above 0");
             }
         }
         if self.inflight_bytes < BATCH_BYTES_MAX || self.inflight_bytes > u32::MAX as usize {
-            return wrong("limits.inflight_bytes", "must hold the largest batch, 2 MiB, and be below 4 GiB");
+            return wrong(
+                "limits.inflight_bytes",
+                "must be at least 2 MiB (the largest batch) and below 4 GiB",
+            );
         }
         if self.receiving_bytes < RPC_BYTES_MAX || self.receiving_bytes > u32::MAX as usize {
             return wrong(
                 "limits.receiving_bytes",
-                "must hold the largest request, 8 MiB, and be below 4 GiB",
+                "must be at least 8 MiB (the largest request) and below 4 GiB",
             );
         }
         if self.reading_bytes < RPC_BYTES_MAX || self.reading_bytes > u32::MAX as usize {
-            return wrong("limits.reading_bytes", "must hold the largest answer, 8 MiB, and be below 4 GiB");
+            return wrong(
+                "limits.reading_bytes",
+                "must be at least 8 MiB (the largest decompressed batch) and below 4 GiB",
+            );
         }
-        let least = "gives each connection less than 64 KiB: raise it, or allow fewer connections";
+        let least = "gives each connection less than 64 KiB; raise it, or allow fewer connections";
         if (self.client_window() as usize) < WINDOW_BYTES_MIN {
             return wrong("limits.client_window_bytes", least);
         }
@@ -172,19 +185,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn windows_together_stay_within_their_bytes() {
+    fn connection_windows_sum_to_at_most_the_limit() {
         for connections in [1, 7, 512, 8_000] {
             let limits = LimitsConfig { client_connections_max: connections, ..Default::default() };
-            limits.check().expect("makes sense");
+            limits.check().expect("valid");
             assert!(limits.client_window() as usize * connections <= limits.client_window_bytes);
         }
         let crowded = LimitsConfig { client_connections_max: 10_000, ..Default::default() };
-        let refused = crowded.check().expect_err("too little for each").to_string();
+        let refused = crowded.check().expect_err("windows below the minimum").to_string();
         assert!(refused.starts_with("limits.client_window_bytes"), "{refused}");
     }
 
     #[test]
-    fn a_bound_of_nothing_is_refused_by_its_key() {
+    fn too_small_limit_is_rejected_with_its_key() {
         let none = LimitsConfig { idle_ms_max: 0, ..Default::default() };
         assert!(none.check().expect_err("refused").to_string().starts_with("limits.idle_ms_max"));
         let small = LimitsConfig { receiving_bytes: 1, ..Default::default() };

@@ -1,20 +1,21 @@
-//! `[membership]`: how copies and leaders move between nodes.
+//! The `[membership]` section, which controls how replicas and leaders move between nodes.
 
 use serde::{Deserialize, Serialize};
 
-/// `[membership]`
+/// The `[membership]` section.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct MembershipConfig {
-    /// Whether leaders are kept even over the nodes, and go back to the node that should lead once it is there.
+    /// Spreads partition leaders evenly over the nodes, and returns a partition to its preferred leader once that
+    /// node has been up for 5 s.
     pub rebalance_leaders: bool,
-    /// Copies that are on their way at the same time, in the whole cluster. 0: copies never move.
+    /// Maximum number of concurrent replica moves in the whole cluster. 0 disables moves.
     pub moves_max: usize,
-    /// What a node sends to copies that do not vote yet, all together and with snapshots, in bytes a second.
-    /// 0: as fast as it goes.
+    /// Maximum total rate at which a node sends log entries and snapshots to learners, in bytes per second. 0 means
+    /// unlimited.
     pub move_bytes_per_second: u64,
-    /// A node that has been silent for so long is taken for dead: its copies are made anew elsewhere, where there
-    /// are nodes to take them. In milliseconds; 0: never.
+    /// Time after which a silent node counts as dead, in milliseconds. Its replicas are then rebuilt on other nodes,
+    /// if there are any to take them. 0 means never.
     pub dead_after_ms: u64,
 }
 

@@ -1,4 +1,4 @@
-//! `[tls]`: which files say who this node is and whom it trusts.
+//! The `[tls]` section, which names the node's certificate, its key and the trusted CAs.
 
 use std::path::PathBuf;
 
@@ -6,34 +6,35 @@ use serde::{Deserialize, Serialize};
 
 use super::ConfigError;
 
-/// `[tls]`. Absent: every listener speaks plaintext.
+/// The `[tls]` section. Without it, every listener uses plaintext.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsConfig {
-    /// This node's certificate and those between it and the authority, PEM. It names the host names or addresses
-    /// by which clients reach the node, and `node-{id}.{cluster.name}.meridian`, by which nodes know it.
+    /// Path of a PEM file with the node's certificate, followed by any intermediates. The certificate must name every
+    /// host or address that clients connect to, and `node-{id}.{cluster.name}.meridian`, which other nodes verify.
     pub certificate: PathBuf,
-    /// Its private key, PEM.
+    /// Path of a PEM file with the private key of `tls.certificate`.
     pub key: PathBuf,
-    /// The authorities that nodes, and clients with certificates, are signed by, PEM.
+    /// Path of a PEM file with the CAs that are trusted to sign the certificates of nodes, clients and other regions.
     pub ca: PathBuf,
-    /// Whether clients must show a certificate of `ca`. Nodes always must.
+    /// Whether clients must present a certificate signed by a CA in `tls.ca`: `none` or `required`. Nodes always
+    /// must.
     #[serde(default)]
     pub client_certificates: ClientCertificates,
 }
 
-/// What is asked of clients.
+/// Whether clients must authenticate with a certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ClientCertificates {
-    /// Nothing.
+    /// Clients need no certificate.
     #[default]
     None,
-    /// A certificate.
+    /// Clients must present a certificate signed by a trusted CA.
     Required,
 }
 
-/// A node is known by a host name with the cluster in it, so the cluster's name must be fit for one.
+/// Checks that the cluster name is valid in a host name, because node certificates are verified against such a name.
 pub(super) fn check(cluster: &str) -> Result<(), ConfigError> {
     let fit = cluster.len() <= 63
         && cluster
@@ -44,7 +45,7 @@ pub(super) fn check(cluster: &str) -> Result<(), ConfigError> {
         false => Err(ConfigError::Value {
             field: "cluster.name",
             why: format!(
-                "{cluster:?} cannot be part of a host name, as `[tls]` needs: node-1.{cluster}.meridian"
+                "{cluster:?} is not valid in a host name, which `[tls]` requires (node-1.{cluster}.meridian)"
             ),
         }),
     }

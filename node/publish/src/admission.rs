@@ -1,4 +1,4 @@
-//! Admission: what may not be stored, or not now, is refused before it costs anything.
+//! Admission control: rejects invalid batches and sheds load before anything is proposed.
 
 use std::sync::Arc;
 
@@ -6,11 +6,11 @@ use bytes::Bytes;
 use meridian_model::{Batch, BatchError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A batch that passed admission. Holds its share of the node's in-flight bytes until it is dropped.
+/// An admitted batch. It holds a permit for its size from the node's in-flight budget until it is dropped.
 #[derive(Debug)]
 pub struct Admitted {
     batch: Batch,
-    share: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 }
 
 impl Admitted {
@@ -19,30 +19,30 @@ impl Admitted {
         &self.batch
     }
 
-    /// The batch, and the share to hold until it is answered.
+    /// The batch, and the permit to hold until the append completes.
     pub fn into_parts(self) -> (Batch, OwnedSemaphorePermit) {
-        (self.batch, self.share)
+        (self.batch, self.permit)
     }
 }
 
-/// Why a batch is not admitted. Nothing of it was stored.
+/// Why a batch was not admitted. Nothing of it was stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// It is no sound batch.
-    #[error("batch: {0}")]
+    /// The batch is malformed, fails its checksum or has an undeliverable message.
+    #[error("invalid batch: {0}")]
     Corrupt(#[from] BatchError),
-    /// The node has as many bytes in flight as it may.
-    #[error("this node has too much in flight; try again")]
+    /// The node's in-flight budget is exhausted, or its disk is too far behind.
+    #[error("this node is overloaded: too many bytes are in flight or waiting for the disk; try again")]
     Busy,
 }
 
-/// Whether the node takes load.
+/// Reports the node's storage load.
 pub trait Health: Send + Sync + 'static {
-    /// Bytes the disk is behind.
+    /// Bytes that wait to be written to disk.
     fn backlog_bytes(&self) -> u64;
 }
 
-/// The gate of one node.
+/// The admission control of one node.
 pub struct Admission {
     bytes: Arc<Semaphore>,
     health: Arc<dyn Health>,
@@ -50,21 +50,22 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// A gate for so many bytes in flight, closed while the disk is further behind than `backlog_bytes_max`.
+    /// Admits up to `inflight_bytes` at a time, and nothing while the disk backlog exceeds `backlog_bytes_max`.
     pub fn new(inflight_bytes: usize, backlog_bytes_max: u64, health: Arc<dyn Health>) -> Self {
         Self { bytes: Arc::new(Semaphore::new(inflight_bytes)), health, backlog_bytes_max }
     }
 
-    /// Verifies a batch and takes its share. The one way to an [`Admitted`].
+    /// Reserves the batch's size from the budget and verifies the batch. This is the only way to get an
+    /// [`Admitted`].
     pub fn admit(&self, bytes: Bytes) -> Result<Admitted, Refused> {
         if self.health.backlog_bytes() > self.backlog_bytes_max {
             return Err(Refused::Busy);
         }
-        let share = u32::try_from(bytes.len()).map_err(|_| Refused::Busy)?;
-        let share = Arc::clone(&self.bytes).try_acquire_many_owned(share).map_err(|_| Refused::Busy)?;
+        let permit = u32::try_from(bytes.len()).map_err(|_| Refused::Busy)?;
+        let permit = Arc::clone(&self.bytes).try_acquire_many_owned(permit).map_err(|_| Refused::Busy)?;
         let batch = Batch::verify(bytes)?;
         batch.check_deliverable()?;
-        Ok(Admitted { batch, share })
+        Ok(Admitted { batch, permit })
     }
 }
 
@@ -89,26 +90,26 @@ mod tests {
     }
 
     #[test]
-    fn the_share_comes_back_with_the_answer() {
-        let gate = Admission::new(batch().len(), 10, Arc::new(Disk(0)));
-        let first = gate.admit(batch()).expect("admitted");
-        assert_eq!(gate.admit(batch()).err(), Some(Refused::Busy));
+    fn permit_is_released_on_drop() {
+        let admission = Admission::new(batch().len(), 10, Arc::new(Disk(0)));
+        let first = admission.admit(batch()).expect("admitted");
+        assert_eq!(admission.admit(batch()).err(), Some(Refused::Busy));
         drop(first);
-        assert!(gate.admit(batch()).is_ok());
+        assert!(admission.admit(batch()).is_ok());
     }
 
     #[test]
-    fn a_damaged_batch_is_refused_and_holds_nothing() {
-        let gate = Admission::new(batch().len(), 10, Arc::new(Disk(0)));
+    fn corrupt_batch_is_refused_and_holds_no_permit() {
+        let admission = Admission::new(batch().len(), 10, Arc::new(Disk(0)));
         let mut damaged = batch().to_vec();
         *damaged.last_mut().expect("bytes") ^= 1;
-        assert!(matches!(gate.admit(damaged.into()), Err(Refused::Corrupt(BatchError::PayloadCrc))));
-        assert!(gate.admit(batch()).is_ok());
+        assert!(matches!(admission.admit(damaged.into()), Err(Refused::Corrupt(BatchError::PayloadCrc))));
+        assert!(admission.admit(batch()).is_ok());
     }
 
     #[test]
-    fn a_disk_that_is_behind_closes_the_gate() {
-        let gate = Admission::new(1 << 20, 10, Arc::new(Disk(11)));
-        assert_eq!(gate.admit(batch()).err(), Some(Refused::Busy));
+    fn disk_backlog_closes_admission() {
+        let admission = Admission::new(1 << 20, 10, Arc::new(Disk(11)));
+        assert_eq!(admission.admit(batch()).err(), Some(Refused::Busy));
     }
 }

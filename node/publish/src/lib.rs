@@ -1,10 +1,16 @@
-//! Publishing, as one sentence: route, admit, append. Who publishes was told at the door of the node.
+//! The publish path: route, admit, then append here or forward to the leader.
+//!
+//! The caller has already authenticated the publisher.
 #![forbid(unsafe_code)]
 
 mod admission;
-mod routing;
-mod sentence;
+mod failures;
+mod forwarded_stream;
+pub mod pinned_log;
+pub mod producers;
+mod publisher;
+mod relay;
+pub mod service;
 
 pub use admission::{Admission, Admitted, Health, Refused};
-pub use routing::{Leader, RegionsError, Route, RouteError, Routes};
-pub use sentence::{Outcome, PublishError, Published, Publisher};
+pub use publisher::{Outcome, PublishError, Published, Publisher};

@@ -3,11 +3,13 @@
 pub struct CreateTenantRequest {
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "2")]
     pub request_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateTenantResponse {
+    /// The control index as of this response.
     #[prost(uint64, tag = "1")]
     pub control_index: u64,
 }
@@ -15,18 +17,22 @@ pub struct CreateTenantResponse {
 pub struct DeleteTenantRequest {
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "2")]
     pub request_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteTenantResponse {
+    /// The control index as of this response.
     #[prost(uint64, tag = "1")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListTenantsRequest {
+    /// The maximum number of results, up to 1,000. 0 means 1,000.
     #[prost(uint32, tag = "1")]
     pub page_size: u32,
+    /// The `next_page_token` of the previous response. Empty for the first page.
     #[prost(string, tag = "2")]
     pub page_token: ::prost::alloc::string::String,
 }
@@ -34,45 +40,56 @@ pub struct ListTenantsRequest {
 pub struct ListTenantsResponse {
     #[prost(string, repeated, tag = "1")]
     pub tenants: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The `page_token` for the next page. Empty on the last page.
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
+    /// The control index as of this response.
     #[prost(uint64, tag = "3")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateNamespaceRequest {
+    /// The tenant. Empty means `default`.
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub namespace: ::prost::alloc::string::String,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateNamespaceResponse {
+    /// The control index as of this response.
     #[prost(uint64, tag = "1")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteNamespaceRequest {
+    /// The tenant. Empty means `default`.
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub namespace: ::prost::alloc::string::String,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteNamespaceResponse {
+    /// The control index as of this response.
     #[prost(uint64, tag = "1")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListNamespacesRequest {
+    /// The tenant. Empty means `default`.
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
+    /// The maximum number of results, up to 1,000. 0 means 1,000.
     #[prost(uint32, tag = "2")]
     pub page_size: u32,
+    /// The `next_page_token` of the previous response. Empty for the first page.
     #[prost(string, tag = "3")]
     pub page_token: ::prost::alloc::string::String,
 }
@@ -80,51 +97,55 @@ pub struct ListNamespacesRequest {
 pub struct ListNamespacesResponse {
     #[prost(string, repeated, tag = "1")]
     pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The `page_token` for the next page. Empty on the last page.
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
+    /// The control index as of this response.
     #[prost(uint64, tag = "3")]
     pub control_index: u64,
 }
-/// What holds for the messages of a namespace's topics.
+/// The policy that applies to a namespace's topics.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NamespacePolicy {
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub namespace: ::prost::alloc::string::String,
-    /// For topics that say nothing themselves.
+    /// The defaults for topics that do not set their own values.
     #[prost(message, optional, tag = "3")]
     pub delivery: ::core::option::Option<TopicDelivery>,
     #[prost(enumeration = "BacklogPolicy", tag = "4")]
     pub backlog: i32,
-    /// Send back with a change to make sure nobody else changed it.
+    /// The current version. Send it with a change to detect concurrent modification.
     #[prost(string, tag = "5")]
     pub etag: ::prost::alloc::string::String,
-    /// After so long without a consumer a subscription is deleted that says nothing itself. Absent: never. Each region says
-    /// so for itself.
+    /// Subscriptions without their own `idle_ms_max` are deleted after this many milliseconds without a consumer. If
+    /// absent, they are kept. This setting is not replicated to other regions.
     #[prost(uint64, optional, tag = "6")]
     pub subscription_idle_ms_max: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetNamespacePolicyRequest {
-    /// Empty: default.
+    /// The tenant. Empty means `default`.
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
-    /// Empty: default.
+    /// The namespace. Empty means `default`.
     #[prost(string, tag = "2")]
     pub namespace: ::prost::alloc::string::String,
-    /// Absent: as it is.
+    /// Replaces both delivery settings. If absent, they are unchanged.
     #[prost(message, optional, tag = "3")]
     pub delivery: ::core::option::Option<TopicDelivery>,
-    /// Unspecified: as it is.
+    /// If unspecified, the backlog policy is unchanged.
     #[prost(enumeration = "BacklogPolicy", tag = "4")]
     pub backlog: i32,
-    /// Absent or empty: as it was when the call came.
+    /// If not empty, the call fails with `CONFLICT` unless this is the current etag. If empty, it fails only if another
+    /// change is made during the call.
     #[prost(string, tag = "5")]
     pub etag: ::prost::alloc::string::String,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "6")]
     pub request_id: ::prost::alloc::string::String,
-    /// Absent: as it is. 0: never. The etag is not about it.
+    /// If absent, the setting is unchanged. 0 turns idle deletion off. The etag does not cover this setting.
     #[prost(uint64, optional, tag = "7")]
     pub subscription_idle_ms_max: ::core::option::Option<u64>,
 }
@@ -132,15 +153,16 @@ pub struct SetNamespacePolicyRequest {
 pub struct SetNamespacePolicyResponse {
     #[prost(message, optional, tag = "1")]
     pub policy: ::core::option::Option<NamespacePolicy>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetNamespacePolicyRequest {
-    /// Empty: default.
+    /// The tenant. Empty means `default`.
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
-    /// Empty: default.
+    /// The namespace. Empty means `default`.
     #[prost(string, tag = "2")]
     pub namespace: ::prost::alloc::string::String,
 }
@@ -148,41 +170,47 @@ pub struct GetNamespacePolicyRequest {
 pub struct GetNamespacePolicyResponse {
     #[prost(message, optional, tag = "1")]
     pub policy: ::core::option::Option<NamespacePolicy>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
 }
-/// What is kept. Absent: for ever.
+/// The retention limits of each partition of a topic. With neither limit, messages are kept forever.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Retention {
+    /// Messages older than this many milliseconds can be removed.
     #[prost(uint64, optional, tag = "1")]
     pub age_ms: ::core::option::Option<u64>,
-    /// Bytes of stored batches per partition.
+    /// The oldest messages can be removed while a partition's stored batches exceed this many bytes.
     #[prost(uint64, optional, tag = "2")]
     pub bytes: ::core::option::Option<u64>,
 }
-/// When messages are delivered to subscriptions.
+/// The delay and expiry settings of a topic. They affect subscriptions only. A value that a topic omits comes from its
+/// namespace.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopicDelivery {
-    /// The longest delay that a message may ask for. 7 days when absent; at most 366 days.
+    /// The longest delivery delay that a message can request, in milliseconds. The default is 7 days, and the maximum
+    /// 366 days.
     #[prost(uint64, optional, tag = "1")]
     pub delay_ms_max: ::core::option::Option<u64>,
-    /// How long a message lives that does not say so itself: after it was appended, or where it is delayed, after it is
-    /// due. For ever when absent; at most 366 days.
+    /// The time to live of messages without their own expiry, in milliseconds. It is counted from the append or, for a
+    /// delayed message, from its delivery time. By default messages do not expire. The maximum is 366 days.
     #[prost(uint64, optional, tag = "2")]
     pub ttl_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateTopicRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
-    /// 0: 1.
+    /// The number of partitions, up to 1,024. 0 means 1.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
-    /// Copies of each partition. 0: three, or as many as there are nodes.
+    /// The number of replicas of each partition. 0 means three, or the number of nodes if that is lower.
     #[prost(uint32, tag = "3")]
     pub replication: u32,
     #[prost(message, optional, tag = "4")]
     pub retention: ::core::option::Option<Retention>,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "5")]
     pub request_id: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "6")]
@@ -192,49 +220,61 @@ pub struct CreateTopicRequest {
 pub struct CreateTopicResponse {
     #[prost(message, optional, tag = "1")]
     pub topic: ::core::option::Option<Topic>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
-    /// Partitions that had no leader yet when the call's patience ended. Empty: all ready.
+    /// The partitions that still had no leader when the call stopped waiting. Empty if all are ready.
     #[prost(uint32, repeated, tag = "3")]
     pub pending_partitions: ::prost::alloc::vec::Vec<u32>,
 }
+/// A topic's settings and partitions.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Topic {
+    /// The topic's full resource name.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
+    /// The number of replicas of each partition.
     #[prost(uint32, tag = "2")]
     pub replication: u32,
     #[prost(message, optional, tag = "3")]
     pub retention: ::core::option::Option<Retention>,
+    /// Ordered by partition number.
     #[prost(message, repeated, tag = "4")]
     pub partitions: ::prost::alloc::vec::Vec<Partition>,
-    /// Send back with a change to make sure nobody else changed it.
+    /// The current version. Send it with a change to detect concurrent modification.
     #[prost(string, tag = "5")]
     pub etag: ::prost::alloc::string::String,
+    /// True while the topic is being deleted.
     #[prost(bool, tag = "6")]
     pub deleting: bool,
-    /// What the topic says itself.
+    /// The delivery settings that are set on the topic itself.
     #[prost(message, optional, tag = "7")]
     pub delivery: ::core::option::Option<TopicDelivery>,
-    /// What holds: where the topic says nothing, what its namespace says.
+    /// The effective delivery settings: the topic's own, with the namespace's for any that it omits.
     #[prost(message, optional, tag = "8")]
     pub delivery_in_force: ::core::option::Option<TopicDelivery>,
 }
+/// The placement of one partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Partition {
     #[prost(uint32, tag = "1")]
     pub partition: u32,
+    /// The id of the partition's Raft group.
     #[prost(uint64, tag = "2")]
     pub group: u64,
+    /// The id of the partition's log, 16 bytes.
     #[prost(bytes = "bytes", tag = "3")]
     pub log_id: ::prost::bytes::Bytes,
+    /// The ids of the nodes that hold a replica.
     #[prost(uint64, repeated, tag = "4")]
     pub replica_nodes: ::prost::alloc::vec::Vec<u64>,
+    /// The id of the node that leads the group. Absent if no leader is known.
     #[prost(uint64, optional, tag = "5")]
     pub leader_node: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetTopicRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
 }
@@ -242,45 +282,53 @@ pub struct GetTopicRequest {
 pub struct GetTopicResponse {
     #[prost(message, optional, tag = "1")]
     pub topic: ::core::option::Option<Topic>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListTopicsRequest {
-    /// Empty: default.
+    /// The tenant. Empty means `default`.
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
-    /// Empty: all namespaces of the tenant.
+    /// If empty, the topics of all of the tenant's namespaces are listed.
     #[prost(string, tag = "2")]
     pub namespace: ::prost::alloc::string::String,
+    /// The maximum number of results, up to 1,000. 0 means 1,000.
     #[prost(uint32, tag = "3")]
     pub page_size: u32,
+    /// The `next_page_token` of the previous response. Empty for the first page.
     #[prost(string, tag = "4")]
     pub page_token: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListTopicsResponse {
-    /// Fewer than page_size where more would not fit into 4 MiB. Only an empty next_page_token ends the list.
+    /// Fewer than `page_size` topics if more would exceed 4 MiB. Only an empty `next_page_token` ends the list.
     #[prost(message, repeated, tag = "1")]
     pub topics: ::prost::alloc::vec::Vec<Topic>,
+    /// The `page_token` for the next page. Empty on the last page.
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
+    /// The control index as of this response.
     #[prost(uint64, tag = "3")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateTopicRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
-    /// Absent: as it is where `delivery` is given, for ever where nothing is.
+    /// Replaces both retention limits. If absent while `delivery` is set, they are unchanged. If both fields are absent,
+    /// the limits are removed, and the topic keeps messages forever.
     #[prost(message, optional, tag = "2")]
     pub retention: ::core::option::Option<Retention>,
-    /// Absent or empty: whatever the version.
+    /// If not empty, the call fails with `CONFLICT` unless this is the current etag.
     #[prost(string, tag = "3")]
     pub etag: ::prost::alloc::string::String,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "4")]
     pub request_id: ::prost::alloc::string::String,
-    /// Absent: as it is.
+    /// Replaces both delivery settings. If absent, they are unchanged.
     #[prost(message, optional, tag = "5")]
     pub delivery: ::core::option::Option<TopicDelivery>,
 }
@@ -288,19 +336,22 @@ pub struct UpdateTopicRequest {
 pub struct UpdateTopicResponse {
     #[prost(message, optional, tag = "1")]
     pub topic: ::core::option::Option<Topic>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
-    /// Partitions where the change is not active yet.
+    /// The partitions with a replica on the called node that have not applied the change yet.
     #[prost(uint32, repeated, tag = "3")]
     pub pending_partitions: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddPartitionsRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
-    /// How many there shall be in all.
+    /// The new total number of partitions.
     #[prost(uint32, tag = "2")]
     pub total: u32,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
 }
@@ -308,143 +359,170 @@ pub struct AddPartitionsRequest {
 pub struct AddPartitionsResponse {
     #[prost(message, optional, tag = "1")]
     pub topic: ::core::option::Option<Topic>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
-    /// What the caller should know: keys re-route.
+    /// A notice for the user that keys now map to different partitions.
     #[prost(string, tag = "3")]
     pub warning: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteTopicRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "2")]
     pub request_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteTopicResponse {
+    /// The control index as of this response.
     #[prost(uint64, tag = "1")]
     pub control_index: u64,
-    /// Sealed, but not all partitions confirmed yet.
+    /// True if the deletion has begun, but not all partitions have confirmed it yet. It continues in the background.
     #[prost(bool, tag = "2")]
     pub pending: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainNodeRequest {
+    /// The node id.
     #[prost(uint64, tag = "1")]
     pub node: u64,
-    /// Let it lead again.
+    /// Ends the drain, so that the node can lead again.
     #[prost(bool, tag = "2")]
     pub undo: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainNodeResponse {
+    /// The control index as of this response.
     #[prost(uint64, tag = "1")]
     pub control_index: u64,
-    /// Groups that the node leads still, the control group included: by its own word or, where it does not answer, as
-    /// far as the answering node knows.
+    /// The number of Raft groups that the node still leads, including the control group. The node reports this itself;
+    /// if it does not respond, this is the called node's view.
     #[prost(uint64, tag = "2")]
     pub leads: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DecommissionNodeRequest {
+    /// The node id.
     #[prost(uint64, tag = "1")]
     pub node: u64,
-    /// Let it stay: it serves again, and gets copies again.
+    /// Cancels the decommission, so that the node serves and receives replicas again.
     #[prost(bool, tag = "2")]
     pub undo: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DecommissionNodeResponse {
+    /// The control index as of this response.
     #[prost(uint64, tag = "1")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetClusterRequest {
-    /// Also the state of every group on the answering node.
+    /// Also return the status of every Raft group that has a replica on the called node.
     #[prost(bool, tag = "1")]
     pub groups: bool,
-    /// The next_page_token of the previous response of the same node.
+    /// The `next_page_token` of the previous response from the same node. Empty for the first page.
     #[prost(string, tag = "2")]
     pub page_token: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetClusterResponse {
-    /// 16 bytes. Empty: not formed yet.
+    /// The cluster id, 16 bytes. Empty if the cluster has not formed yet.
     #[prost(bytes = "bytes", tag = "1")]
     pub cluster_id: ::prost::bytes::Bytes,
+    /// The cluster name.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
+    /// The id of the node that produced this response.
     #[prost(uint64, tag = "3")]
     pub answering_node: u64,
     #[prost(message, repeated, tag = "4")]
     pub nodes: ::prost::alloc::vec::Vec<NodeStatus>,
     #[prost(message, repeated, tag = "5")]
     pub groups: ::prost::alloc::vec::Vec<GroupStatus>,
+    /// The software version of the responding node.
     #[prost(string, tag = "6")]
     pub version: ::prost::alloc::string::String,
-    /// Not empty: more groups follow, which did not fit into 4 MiB.
+    /// Not empty if more groups follow that did not fit into 4 MiB.
     #[prost(string, tag = "7")]
     pub next_page_token: ::prost::alloc::string::String,
 }
+/// The status of one node, as seen by the responding node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeStatus {
+    /// The node id.
     #[prost(uint64, tag = "1")]
     pub node: u64,
+    /// The `host:port` of the node's client listener.
     #[prost(string, tag = "2")]
     pub client_address: ::prost::alloc::string::String,
+    /// The `host:port` of the node's Raft listener.
     #[prost(string, tag = "3")]
     pub raft_address: ::prost::alloc::string::String,
+    /// The node's failure zone.
     #[prost(string, tag = "4")]
     pub zone: ::prost::alloc::string::String,
-    /// Whether the answering node has heard from it lately.
+    /// True if the responding node has recently heard from this node.
     #[prost(bool, tag = "5")]
     pub reachable: bool,
-    /// How far its clock is from the answering node's, in milliseconds.
+    /// This node's clock minus the responding node's clock, in milliseconds. Absent if the node is unreachable.
     #[prost(int64, optional, tag = "6")]
     pub clock_offset_ms: ::core::option::Option<i64>,
     #[prost(enumeration = "NodeDuty", tag = "7")]
     pub duty: i32,
-    /// Copies of partitions placed on it, those on their way out included.
+    /// The number of partition replicas placed on the node, including those that are moving away.
     #[prost(uint64, tag = "8")]
     pub copies: u64,
-    /// Partitions it leads, as far as the answering node knows.
+    /// The number of partitions that the node leads.
     #[prost(uint64, tag = "9")]
     pub leads: u64,
-    /// Copies that are on their way to it or from it.
+    /// The number of replicas that are moving to or from the node.
     #[prost(uint64, tag = "10")]
     pub moving: u64,
 }
+/// The status of the responding node's replica of one Raft group.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupStatus {
+    /// The group id. The control group is 0.
     #[prost(uint64, tag = "1")]
     pub group: u64,
-    /// Empty for the control group.
+    /// The topic that the partition belongs to. Empty for the control group.
     #[prost(string, tag = "2")]
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "3")]
     pub partition: u32,
+    /// The id of the node that leads the group. Absent if no leader is known.
     #[prost(uint64, optional, tag = "4")]
     pub leader_node: ::core::option::Option<u64>,
+    /// The current Raft term.
     #[prost(uint64, tag = "5")]
     pub term: u64,
+    /// The index of the last entry in the Raft log.
     #[prost(uint64, tag = "6")]
     pub last_index: u64,
+    /// The index of the last entry applied to the state machine.
     #[prost(uint64, tag = "7")]
     pub applied_index: u64,
+    /// The index of the last entry purged from the Raft log.
     #[prost(uint64, tag = "8")]
     pub purged_index: u64,
+    /// The offset of the oldest retained message.
     #[prost(uint64, tag = "9")]
     pub log_start: u64,
+    /// The offset after the last message.
     #[prost(uint64, tag = "10")]
     pub log_end: u64,
+    /// The stored size of the retained batches, in bytes.
     #[prost(uint64, tag = "11")]
     pub log_bytes: u64,
     #[prost(uint64, repeated, tag = "12")]
     pub voter_nodes: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, repeated, tag = "13")]
     pub learner_nodes: ::prost::alloc::vec::Vec<u64>,
-    /// Entries that each of `learner_nodes` lacks still. Empty where the answering node does not lead the group.
+    /// How many entries each of `learner_nodes` lags behind, in the same order. Empty unless the responding node leads
+    /// the group.
     #[prost(uint64, repeated, tag = "14")]
     pub learner_lags: ::prost::alloc::vec::Vec<u64>,
 }
@@ -452,13 +530,13 @@ pub struct GroupStatus {
 pub struct GetUpgradeStatusRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetUpgradeStatusResponse {
-    /// The level in force.
+    /// The cluster's current feature level.
     #[prost(uint32, tag = "1")]
     pub feature_level: u32,
-    /// The highest level that the answering node supports.
+    /// The highest level that the responding node supports.
     #[prost(uint32, tag = "2")]
     pub latest_level: u32,
-    /// Every node answered and supports latest_level, which is above the level in force.
+    /// True if `latest_level` is above `feature_level`, and every node responded and supports it.
     #[prost(bool, tag = "3")]
     pub finalize_due: bool,
     #[prost(message, repeated, tag = "4")]
@@ -466,24 +544,28 @@ pub struct GetUpgradeStatusResponse {
     #[prost(message, repeated, tag = "5")]
     pub pending_features: ::prost::alloc::vec::Vec<PendingFeature>,
 }
+/// The feature levels that one node supports.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeFeatureLevels {
+    /// The node id.
     #[prost(uint64, tag = "1")]
     pub node: u64,
-    /// The levels that the node's binary supports, inclusive. Both are zero if the node did not answer.
+    /// The lowest and highest levels that the node's binary supports, inclusive. Both are 0 if the node did not respond.
     #[prost(uint32, tag = "2")]
     pub level_min: u32,
     #[prost(uint32, tag = "3")]
     pub level_max: u32,
-    /// Why the node did not answer.
+    /// Why the node did not respond. Empty if it did.
     #[prost(string, tag = "4")]
     pub error: ::prost::alloc::string::String,
 }
-/// A fix or feature that is off until the feature level rises.
+/// A feature or fix that is disabled until the feature level rises.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PendingFeature {
+    /// A stable name for programs.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    /// The level that enables the feature.
     #[prost(uint32, tag = "2")]
     pub level: u32,
     #[prost(string, tag = "3")]
@@ -493,22 +575,24 @@ pub struct PendingFeature {
 pub struct FinalizeUpgradeRequest {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinalizeUpgradeResponse {
-    /// Equal to feature_level if there was nothing to do.
+    /// The level before the call. Equal to `feature_level` if there was nothing to do.
     #[prost(uint32, tag = "1")]
     pub previous_level: u32,
+    /// The level after the call.
     #[prost(uint32, tag = "2")]
     pub feature_level: u32,
+    /// The control index as of this response.
     #[prost(uint64, tag = "3")]
     pub control_index: u64,
 }
-/// What becomes of messages that a durable subscription waits for, once retention is to remove them.
+/// What retention does with messages that a durable subscription has not settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum BacklogPolicy {
     Unspecified = 0,
-    /// They stay until they are settled.
+    /// Keep the messages until they are settled. This is the default.
     Hold = 1,
-    /// They go, and the subscription keeps a record of which.
+    /// Remove the messages. The subscription counts them as dropped.
     Drop = 2,
 }
 impl BacklogPolicy {
@@ -533,16 +617,16 @@ impl BacklogPolicy {
         }
     }
 }
-/// What a node is there for.
+/// The administrative state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum NodeDuty {
     Unspecified = 0,
-    /// It carries copies and leads.
+    /// The node holds replicas and leads groups.
     Serving = 1,
-    /// It leads nothing where another can, and gets no new copies.
+    /// The node leads a group only if no other node can, and receives no new replicas.
     Draining = 2,
-    /// Its copies move to other nodes; then it is forgotten.
+    /// The node is being decommissioned: its replicas move to other nodes, and then it is removed.
     Leaving = 3,
 }
 impl NodeDuty {
@@ -580,7 +664,11 @@ pub mod admin_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// The region's metadata. Every change is linearizable and says at which control index it took effect.
+    /// Manages tenants, namespaces, topics and nodes.
+    ///
+    /// Changes are linearizable. The `control_index` of a response is a Raft index of the control group, which versions
+    /// the cluster's metadata: the index at which a change took effect, or the one at which a read was made. A
+    /// `request_id` has at most 128 bytes, and the cluster remembers the last 4,096.
     #[derive(Debug, Clone)]
     pub struct AdminServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -661,6 +749,7 @@ pub mod admin_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
+        /// Creates a tenant.
         pub async fn create_tenant(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateTenantRequest>,
@@ -687,6 +776,7 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Deletes a tenant, which must have no namespaces.
         pub async fn delete_tenant(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteTenantRequest>,
@@ -713,6 +803,7 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the tenants by name.
         pub async fn list_tenants(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTenantsRequest>,
@@ -739,6 +830,7 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Creates a namespace in a tenant.
         pub async fn create_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateNamespaceRequest>,
@@ -765,6 +857,7 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Deletes a namespace, which must have no topics.
         pub async fn delete_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteNamespaceRequest>,
@@ -791,6 +884,7 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Lists a tenant's namespaces by name.
         pub async fn list_namespaces(
             &mut self,
             request: impl tonic::IntoRequest<super::ListNamespacesRequest>,
@@ -817,7 +911,7 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Says what holds for the messages of a namespace's topics, where these say nothing themselves.
+        /// Changes a namespace's policy: its backlog policy and the defaults for its topics and subscriptions.
         pub async fn set_namespace_policy(
             &mut self,
             request: impl tonic::IntoRequest<super::SetNamespacePolicyRequest>,
@@ -847,6 +941,7 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Returns a namespace's policy.
         pub async fn get_namespace_policy(
             &mut self,
             request: impl tonic::IntoRequest<super::GetNamespacePolicyRequest>,
@@ -876,6 +971,7 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Creates a topic and waits up to 10 s for its partitions to elect leaders.
         pub async fn create_topic(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateTopicRequest>,
@@ -902,6 +998,7 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Returns a topic's settings and partitions.
         pub async fn get_topic(
             &mut self,
             request: impl tonic::IntoRequest<super::GetTopicRequest>,
@@ -926,6 +1023,7 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("meridian.admin.v1.AdminService", "GetTopic"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the topics of a tenant or namespace by resource name.
         pub async fn list_topics(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTopicsRequest>,
@@ -950,6 +1048,7 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("meridian.admin.v1.AdminService", "ListTopics"));
             self.inner.unary(req, path, codec).await
         }
+        /// Changes a topic's retention or delivery settings.
         pub async fn update_topic(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateTopicRequest>,
@@ -976,7 +1075,8 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Adds partitions. Keys re-route: the order of a key holds from then on only within its new partition.
+        /// Adds partitions to a topic. This changes which partition a key maps to, so the messages of a key from before and
+        /// after the change are not ordered relative to each other.
         pub async fn add_partitions(
             &mut self,
             request: impl tonic::IntoRequest<super::AddPartitionsRequest>,
@@ -1003,6 +1103,7 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Deletes a topic with its messages and subscriptions, and waits up to 10 s for that to finish.
         pub async fn delete_topic(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteTopicRequest>,
@@ -1029,8 +1130,8 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Lets a node lead nothing, so that it can be restarted without a failed publish; or takes that back.
-        /// Returns at once, and says how much the node leads still. Repeating it is harmless, and says so anew.
+        /// Moves all leaderships off a node, so that it can be restarted without failing a publish, or undoes that. The call
+        /// does not wait: repeat it until `leads` is 0.
         pub async fn drain_node(
             &mut self,
             request: impl tonic::IntoRequest<super::DrainNodeRequest>,
@@ -1055,8 +1156,8 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("meridian.admin.v1.AdminService", "DrainNode"));
             self.inner.unary(req, path, codec).await
         }
-        /// Moves every copy off a node and then forgets it; or takes that back while it is under way.
-        /// Returns at once: GetCluster tells how many copies are left, and no longer lists the node when it is done.
+        /// Moves all replicas off a node and then removes it from the cluster, or cancels that while it is in progress. The
+        /// call does not wait: `GetCluster` shows how many replicas remain, and stops listing the node when it is removed.
         pub async fn decommission_node(
             &mut self,
             request: impl tonic::IntoRequest<super::DecommissionNodeRequest>,
@@ -1083,7 +1184,7 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Nodes, groups and their state as this node sees them.
+        /// Returns the status of the nodes and Raft groups, as seen by the node that is called.
         pub async fn get_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::GetClusterRequest>,
@@ -1108,7 +1209,8 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("meridian.admin.v1.AdminService", "GetCluster"));
             self.inner.unary(req, path, codec).await
         }
-        /// The cluster's feature level, the levels that each node supports, and the features that wait for a finalize.
+        /// Returns the cluster's feature level, the levels that each node supports, and the features that `FinalizeUpgrade`
+        /// would enable.
         pub async fn get_upgrade_status(
             &mut self,
             request: impl tonic::IntoRequest<super::GetUpgradeStatusRequest>,
@@ -1135,8 +1237,9 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Raises the cluster's feature level to the highest that the answering node supports. Afterwards no node can be
-        /// rolled back. Refused with CONFLICT while a node is down or runs an older binary. Repeating it is harmless.
+        /// Raises the cluster's feature level to the highest that the called node supports. After that, no node can be
+        /// rolled back to an older release. Fails with `CONFLICT` while a node is down or runs an older binary. The call is
+        /// idempotent.
         pub async fn finalize_upgrade(
             &mut self,
             request: impl tonic::IntoRequest<super::FinalizeUpgradeRequest>,
@@ -1178,6 +1281,7 @@ pub mod admin_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with AdminServiceServer.
     #[async_trait]
     pub trait AdminService: std::marker::Send + std::marker::Sync + 'static {
+        /// Creates a tenant.
         async fn create_tenant(
             &self,
             request: tonic::Request<super::CreateTenantRequest>,
@@ -1185,6 +1289,7 @@ pub mod admin_service_server {
             tonic::Response<super::CreateTenantResponse>,
             tonic::Status,
         >;
+        /// Deletes a tenant, which must have no namespaces.
         async fn delete_tenant(
             &self,
             request: tonic::Request<super::DeleteTenantRequest>,
@@ -1192,6 +1297,7 @@ pub mod admin_service_server {
             tonic::Response<super::DeleteTenantResponse>,
             tonic::Status,
         >;
+        /// Lists the tenants by name.
         async fn list_tenants(
             &self,
             request: tonic::Request<super::ListTenantsRequest>,
@@ -1199,6 +1305,7 @@ pub mod admin_service_server {
             tonic::Response<super::ListTenantsResponse>,
             tonic::Status,
         >;
+        /// Creates a namespace in a tenant.
         async fn create_namespace(
             &self,
             request: tonic::Request<super::CreateNamespaceRequest>,
@@ -1206,6 +1313,7 @@ pub mod admin_service_server {
             tonic::Response<super::CreateNamespaceResponse>,
             tonic::Status,
         >;
+        /// Deletes a namespace, which must have no topics.
         async fn delete_namespace(
             &self,
             request: tonic::Request<super::DeleteNamespaceRequest>,
@@ -1213,6 +1321,7 @@ pub mod admin_service_server {
             tonic::Response<super::DeleteNamespaceResponse>,
             tonic::Status,
         >;
+        /// Lists a tenant's namespaces by name.
         async fn list_namespaces(
             &self,
             request: tonic::Request<super::ListNamespacesRequest>,
@@ -1220,7 +1329,7 @@ pub mod admin_service_server {
             tonic::Response<super::ListNamespacesResponse>,
             tonic::Status,
         >;
-        /// Says what holds for the messages of a namespace's topics, where these say nothing themselves.
+        /// Changes a namespace's policy: its backlog policy and the defaults for its topics and subscriptions.
         async fn set_namespace_policy(
             &self,
             request: tonic::Request<super::SetNamespacePolicyRequest>,
@@ -1228,6 +1337,7 @@ pub mod admin_service_server {
             tonic::Response<super::SetNamespacePolicyResponse>,
             tonic::Status,
         >;
+        /// Returns a namespace's policy.
         async fn get_namespace_policy(
             &self,
             request: tonic::Request<super::GetNamespacePolicyRequest>,
@@ -1235,6 +1345,7 @@ pub mod admin_service_server {
             tonic::Response<super::GetNamespacePolicyResponse>,
             tonic::Status,
         >;
+        /// Creates a topic and waits up to 10 s for its partitions to elect leaders.
         async fn create_topic(
             &self,
             request: tonic::Request<super::CreateTopicRequest>,
@@ -1242,6 +1353,7 @@ pub mod admin_service_server {
             tonic::Response<super::CreateTopicResponse>,
             tonic::Status,
         >;
+        /// Returns a topic's settings and partitions.
         async fn get_topic(
             &self,
             request: tonic::Request<super::GetTopicRequest>,
@@ -1249,6 +1361,7 @@ pub mod admin_service_server {
             tonic::Response<super::GetTopicResponse>,
             tonic::Status,
         >;
+        /// Lists the topics of a tenant or namespace by resource name.
         async fn list_topics(
             &self,
             request: tonic::Request<super::ListTopicsRequest>,
@@ -1256,6 +1369,7 @@ pub mod admin_service_server {
             tonic::Response<super::ListTopicsResponse>,
             tonic::Status,
         >;
+        /// Changes a topic's retention or delivery settings.
         async fn update_topic(
             &self,
             request: tonic::Request<super::UpdateTopicRequest>,
@@ -1263,7 +1377,8 @@ pub mod admin_service_server {
             tonic::Response<super::UpdateTopicResponse>,
             tonic::Status,
         >;
-        /// Adds partitions. Keys re-route: the order of a key holds from then on only within its new partition.
+        /// Adds partitions to a topic. This changes which partition a key maps to, so the messages of a key from before and
+        /// after the change are not ordered relative to each other.
         async fn add_partitions(
             &self,
             request: tonic::Request<super::AddPartitionsRequest>,
@@ -1271,6 +1386,7 @@ pub mod admin_service_server {
             tonic::Response<super::AddPartitionsResponse>,
             tonic::Status,
         >;
+        /// Deletes a topic with its messages and subscriptions, and waits up to 10 s for that to finish.
         async fn delete_topic(
             &self,
             request: tonic::Request<super::DeleteTopicRequest>,
@@ -1278,8 +1394,8 @@ pub mod admin_service_server {
             tonic::Response<super::DeleteTopicResponse>,
             tonic::Status,
         >;
-        /// Lets a node lead nothing, so that it can be restarted without a failed publish; or takes that back.
-        /// Returns at once, and says how much the node leads still. Repeating it is harmless, and says so anew.
+        /// Moves all leaderships off a node, so that it can be restarted without failing a publish, or undoes that. The call
+        /// does not wait: repeat it until `leads` is 0.
         async fn drain_node(
             &self,
             request: tonic::Request<super::DrainNodeRequest>,
@@ -1287,8 +1403,8 @@ pub mod admin_service_server {
             tonic::Response<super::DrainNodeResponse>,
             tonic::Status,
         >;
-        /// Moves every copy off a node and then forgets it; or takes that back while it is under way.
-        /// Returns at once: GetCluster tells how many copies are left, and no longer lists the node when it is done.
+        /// Moves all replicas off a node and then removes it from the cluster, or cancels that while it is in progress. The
+        /// call does not wait: `GetCluster` shows how many replicas remain, and stops listing the node when it is removed.
         async fn decommission_node(
             &self,
             request: tonic::Request<super::DecommissionNodeRequest>,
@@ -1296,7 +1412,7 @@ pub mod admin_service_server {
             tonic::Response<super::DecommissionNodeResponse>,
             tonic::Status,
         >;
-        /// Nodes, groups and their state as this node sees them.
+        /// Returns the status of the nodes and Raft groups, as seen by the node that is called.
         async fn get_cluster(
             &self,
             request: tonic::Request<super::GetClusterRequest>,
@@ -1304,7 +1420,8 @@ pub mod admin_service_server {
             tonic::Response<super::GetClusterResponse>,
             tonic::Status,
         >;
-        /// The cluster's feature level, the levels that each node supports, and the features that wait for a finalize.
+        /// Returns the cluster's feature level, the levels that each node supports, and the features that `FinalizeUpgrade`
+        /// would enable.
         async fn get_upgrade_status(
             &self,
             request: tonic::Request<super::GetUpgradeStatusRequest>,
@@ -1312,8 +1429,9 @@ pub mod admin_service_server {
             tonic::Response<super::GetUpgradeStatusResponse>,
             tonic::Status,
         >;
-        /// Raises the cluster's feature level to the highest that the answering node supports. Afterwards no node can be
-        /// rolled back. Refused with CONFLICT while a node is down or runs an older binary. Repeating it is harmless.
+        /// Raises the cluster's feature level to the highest that the called node supports. After that, no node can be
+        /// rolled back to an older release. Fails with `CONFLICT` while a node is down or runs an older binary. The call is
+        /// idempotent.
         async fn finalize_upgrade(
             &self,
             request: tonic::Request<super::FinalizeUpgradeRequest>,
@@ -1322,7 +1440,11 @@ pub mod admin_service_server {
             tonic::Status,
         >;
     }
-    /// The region's metadata. Every change is linearizable and says at which control index it took effect.
+    /// Manages tenants, namespaces, topics and nodes.
+    ///
+    /// Changes are linearizable. The `control_index` of a response is a Raft index of the control group, which versions
+    /// the cluster's metadata: the index at which a change took effect, or the one at which a read was made. A
+    /// `request_id` has at most 128 bytes, and the cluster remembers the last 4,096.
     #[derive(Debug)]
     pub struct AdminServiceServer<T> {
         inner: Arc<T>,
@@ -2298,36 +2420,37 @@ pub mod admin_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// A link, without its secrets.
+/// A link to another region. Its tokens are never returned.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Link {
+    /// The name of the remote region.
     #[prost(string, tag = "1")]
     pub region: ::prost::alloc::string::String,
-    /// `host:port` of the other region's geo listeners.
+    /// The `host:port` addresses of the remote region's geo listeners.
     #[prost(string, repeated, tag = "2")]
     pub endpoints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Whether a token is shown to the other region.
+    /// True if this region presents a token to the remote region.
     #[prost(bool, tag = "3")]
     pub shows_token: bool,
-    /// How many tokens are believed.
+    /// The number of tokens that this region accepts from the remote region.
     #[prost(uint32, tag = "4")]
     pub accepted_tokens: u32,
-    /// What the whole region ships to it, in bytes a second. Absent: as much as there is.
+    /// The bandwidth cap for all nodes of this region together, in bytes per second. Absent means unlimited.
     #[prost(uint64, optional, tag = "5")]
     pub bytes_per_second: ::core::option::Option<u64>,
-    /// Nothing is shipped to it.
+    /// True if sending is paused.
     #[prost(bool, tag = "6")]
     pub paused: bool,
     #[prost(message, optional, tag = "7")]
     pub ship_from: ::core::option::Option<ShipFrom>,
-    /// Send back with a change to make sure nobody else changed it.
+    /// The current version. Send it with a change to detect concurrent modification.
     #[prost(string, tag = "8")]
     pub etag: ::prost::alloc::string::String,
-    /// Since when the region is given up, in milliseconds since 1970. Absent: it is waited for.
+    /// When the remote region was marked as lost, in milliseconds since the Unix epoch. Absent if it is not lost.
     #[prost(uint64, optional, tag = "9")]
     pub lost_since_ms: ::core::option::Option<u64>,
 }
-/// From where on a link ships what was published before it was added.
+/// The point in existing logs from which a new link replicates.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShipFrom {
     #[prost(oneof = "ship_from::From", tags = "1, 2, 3")]
@@ -2337,37 +2460,41 @@ pub struct ShipFrom {
 pub mod ship_from {
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum From {
-        /// Everything that is kept.
+        /// All retained messages.
         #[prost(bool, tag = "1")]
         Retained(bool),
-        /// What was appended at this time or later, in milliseconds since 1970.
+        /// Messages appended at or after this time, in milliseconds since the Unix epoch.
         #[prost(uint64, tag = "2")]
         TimeMs(u64),
-        /// What is appended from now on.
+        /// Only messages appended from now on.
         #[prost(bool, tag = "3")]
         Now(bool),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddLinkRequest {
+    /// The name of the remote region.
     #[prost(string, tag = "1")]
     pub region: ::prost::alloc::string::String,
+    /// The `host:port` addresses of the remote region's geo listeners.
     #[prost(string, repeated, tag = "2")]
     pub endpoints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Shown to the other region. Empty: none, certificates must do.
+    /// The token to present to the remote region. If empty, this region authenticates by certificate alone.
     #[prost(string, tag = "3")]
     pub token: ::prost::alloc::string::String,
-    /// Believed: at most two.
+    /// The tokens to accept from the remote region, at most two.
     #[prost(string, repeated, tag = "4")]
     pub accepted_tokens: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The bandwidth cap for all nodes of this region together, in bytes per second. Absent means unlimited.
     #[prost(uint64, optional, tag = "5")]
     pub bytes_per_second: ::core::option::Option<u64>,
-    /// Adds it paused.
+    /// Create the link in the paused state.
     #[prost(bool, tag = "6")]
     pub paused: bool,
-    /// Absent: everything that is kept.
+    /// If absent, all retained messages are replicated. It cannot be changed later.
     #[prost(message, optional, tag = "7")]
     pub ship_from: ::core::option::Option<ShipFrom>,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "8")]
     pub request_id: ::prost::alloc::string::String,
 }
@@ -2375,6 +2502,7 @@ pub struct AddLinkRequest {
 pub struct AddLinkResponse {
     #[prost(message, optional, tag = "1")]
     pub link: ::core::option::Option<Link>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
 }
@@ -2382,46 +2510,50 @@ pub struct AddLinkResponse {
 pub struct ListLinksRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListLinksResponse {
-    /// The region that this cluster is. Empty: none, and there are no links.
+    /// This cluster's region name. Empty if it has none, in which case there are no links.
     #[prost(string, tag = "1")]
     pub region: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub links: ::prost::alloc::vec::Vec<Link>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "3")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateLinkRequest {
+    /// The name of the remote region.
     #[prost(string, tag = "1")]
     pub region: ::prost::alloc::string::String,
-    /// Empty: as they are.
+    /// Replaces the endpoints. If empty, they are unchanged.
     #[prost(string, repeated, tag = "2")]
     pub endpoints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Absent: as it is. Empty: none is shown any more.
+    /// The token to present. If absent, it is unchanged. An empty string removes it.
     #[prost(string, optional, tag = "3")]
     pub token: ::core::option::Option<::prost::alloc::string::String>,
-    /// Absent: as they are.
+    /// If absent, the accepted tokens are unchanged.
     #[prost(message, optional, tag = "4")]
     pub accepted_tokens: ::core::option::Option<AcceptedTokens>,
-    /// Absent: as it is. 0: as much as there is.
+    /// The bandwidth cap in bytes per second. If absent, it is unchanged. 0 removes it.
     #[prost(uint64, optional, tag = "5")]
     pub bytes_per_second: ::core::option::Option<u64>,
-    /// Absent: as it is.
+    /// Pauses or resumes sending. If absent, the state is unchanged.
     #[prost(bool, optional, tag = "6")]
     pub paused: ::core::option::Option<bool>,
-    /// Absent or empty: whatever the version.
+    /// If not empty, the call fails with `CONFLICT` unless this is the current etag. If empty, it fails only if another
+    /// change is made during the call.
     #[prost(string, tag = "7")]
     pub etag: ::prost::alloc::string::String,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "8")]
     pub request_id: ::prost::alloc::string::String,
 }
-/// Which tokens are believed from now on.
+/// The new set of tokens that a link accepts, at most two in total.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AcceptedTokens {
-    /// The newest first.
+    /// Newest first.
     #[prost(string, repeated, tag = "1")]
     pub tokens: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Behind them, the newest one of those believed so far.
+    /// Also keep accepting the newest of the current tokens, after those in `tokens`. Use this during a rotation.
     #[prost(bool, tag = "2")]
     pub keep_newest: bool,
 }
@@ -2429,28 +2561,34 @@ pub struct AcceptedTokens {
 pub struct UpdateLinkResponse {
     #[prost(message, optional, tag = "1")]
     pub link: ::core::option::Option<Link>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveLinkRequest {
+    /// The name of the remote region.
     #[prost(string, tag = "1")]
     pub region: ::prost::alloc::string::String,
-    /// Absent or empty: whatever the version.
+    /// If not empty, the call fails with `CONFLICT` unless this is the current etag.
     #[prost(string, tag = "2")]
     pub etag: ::prost::alloc::string::String,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveLinkResponse {
+    /// The control index as of this response.
     #[prost(uint64, tag = "1")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetRegionLostRequest {
+    /// The name of the remote region.
     #[prost(string, tag = "1")]
     pub region: ::prost::alloc::string::String,
+    /// True marks the region as lost, and false clears the mark.
     #[prost(bool, tag = "2")]
     pub lost: bool,
 }
@@ -2458,42 +2596,50 @@ pub struct SetRegionLostRequest {
 pub struct SetRegionLostResponse {
     #[prost(message, optional, tag = "1")]
     pub link: ::core::option::Option<Link>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
 }
-/// Who ships the messages of an origin to a destination.
+/// One entry of a route table: the region from which a destination receives an origin's messages.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RouteLeg {
+    /// The region where the messages are published.
     #[prost(string, tag = "1")]
     pub origin: ::prost::alloc::string::String,
+    /// The region that receives them.
     #[prost(string, tag = "2")]
     pub destination: ::prost::alloc::string::String,
-    /// The origin itself, or another region that gets these messages too.
+    /// The region that sends them to the destination: the origin itself, or a relay that also receives them.
     #[prost(string, tag = "3")]
     pub upstream: ::prost::alloc::string::String,
 }
-/// Regions in the order in which they were named.
+/// An ordered list of region names.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RegionList {
     #[prost(string, repeated, tag = "1")]
     pub regions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// A topology in which all messages pass through one region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StarRoutes {
-    /// What all messages pass.
+    /// The hub region.
     #[prost(string, tag = "1")]
     pub centre: ::prost::alloc::string::String,
+    /// The other regions, which exchange messages only with the hub.
     #[prost(string, repeated, tag = "2")]
     pub around: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// A topology in which one region collects the messages of the others.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AggregationRoutes {
-    /// Gets the messages of all others, and ships to none.
+    /// The region that receives from all sources and sends to none.
     #[prost(string, tag = "1")]
     pub sink: ::prost::alloc::string::String,
+    /// The regions that send to the sink.
     #[prost(string, repeated, tag = "2")]
     pub sources: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// An explicit route table.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RouteTable {
     #[prost(message, repeated, tag = "1")]
@@ -2501,9 +2647,10 @@ pub struct RouteTable {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetRoutesRequest {
-    /// Higher than the one in force. The full mesh that holds where nothing was said has epoch 1.
+    /// Must be higher than the current epoch. The default full mesh has epoch 1.
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "7")]
     pub request_id: ::prost::alloc::string::String,
     #[prost(oneof = "set_routes_request::Shape", tags = "2, 3, 4, 5, 6")]
@@ -2513,17 +2660,17 @@ pub struct SetRoutesRequest {
 pub mod set_routes_request {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Shape {
-        /// Each ships to each other.
+        /// Every region sends directly to every other.
         #[prost(message, tag = "2")]
         Mesh(super::RegionList),
         #[prost(message, tag = "3")]
         Star(super::StarRoutes),
-        /// Each ships to its neighbours.
+        /// Each region sends to its neighbours in the list.
         #[prost(message, tag = "4")]
         Chain(super::RegionList),
         #[prost(message, tag = "5")]
         Aggregation(super::AggregationRoutes),
-        /// Leg by leg.
+        /// Any other topology, given leg by leg.
         #[prost(message, tag = "6")]
         Table(super::RouteTable),
     }
@@ -2534,6 +2681,7 @@ pub struct SetRoutesResponse {
     pub epoch: u64,
     #[prost(message, repeated, tag = "2")]
     pub legs: ::prost::alloc::vec::Vec<RouteLeg>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "3")]
     pub control_index: u64,
 }
@@ -2543,57 +2691,62 @@ pub struct GetRoutesRequest {}
 pub struct GetRoutesResponse {
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
-    /// Nothing was said: each region ships to each one that it is linked with.
+    /// True if no routes have been set, so that each region sends directly to every region that it is linked to.
     #[prost(bool, tag = "2")]
     pub full_mesh: bool,
-    /// In order of origin and destination.
+    /// Ordered by origin and destination.
     #[prost(message, repeated, tag = "3")]
     pub legs: ::prost::alloc::vec::Vec<RouteLeg>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "4")]
     pub control_index: u64,
 }
-/// Where the messages of a namespace may be.
+/// A residency rule: the regions in which a namespace's messages may be stored.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AllowedRegions {
-    /// Anywhere.
+    /// True if every region is allowed.
     #[prost(bool, tag = "1")]
     pub everywhere: bool,
-    /// Where it is not everywhere: in these.
+    /// The allowed regions, unless `everywhere` is true.
     #[prost(string, repeated, tag = "2")]
     pub regions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// The geo-replication settings of a namespace.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NamespaceRegions {
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub namespace: ::prost::alloc::string::String,
-    /// Who gets its messages, this region included. Empty: nothing was said, they stay here.
+    /// The regions that receive the namespace's messages, including this one. Empty if they were never set, in which
+    /// case the messages stay in this region.
     #[prost(string, repeated, tag = "3")]
     pub regions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "4")]
     pub allowed: ::core::option::Option<AllowedRegions>,
-    /// Send back with a change to make sure nobody else changed it.
+    /// The current version. Send it with a change to detect concurrent modification.
     #[prost(string, tag = "5")]
     pub etag: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetNamespaceRegionsRequest {
-    /// Empty: default.
+    /// The tenant. Empty means `default`.
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
-    /// Empty: default.
+    /// The namespace. Empty means `default`.
     #[prost(string, tag = "2")]
     pub namespace: ::prost::alloc::string::String,
-    /// This region must be among them. This region alone: nothing goes elsewhere.
+    /// The regions to replicate to, which must include this one. Name only this region to stop replicating.
     #[prost(string, repeated, tag = "3")]
     pub regions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Absent: as it is; everywhere where nothing was said.
+    /// If absent, the rule is unchanged. Initially every region is allowed.
     #[prost(message, optional, tag = "4")]
     pub allowed: ::core::option::Option<AllowedRegions>,
-    /// Absent or empty: whatever the version.
+    /// If not empty, the call fails with `CONFLICT` unless this is the current etag. If empty, it fails only if another
+    /// change is made during the call.
     #[prost(string, tag = "5")]
     pub etag: ::prost::alloc::string::String,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "6")]
     pub request_id: ::prost::alloc::string::String,
 }
@@ -2601,18 +2754,19 @@ pub struct SetNamespaceRegionsRequest {
 pub struct SetNamespaceRegionsResponse {
     #[prost(message, optional, tag = "1")]
     pub regions: ::core::option::Option<NamespaceRegions>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
-    /// Partitions with a copy on the answering node that do not follow the change yet.
+    /// The number of partitions with a replica on the called node that have not applied the change yet.
     #[prost(uint32, tag = "3")]
     pub pending_partitions: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetNamespaceRegionsRequest {
-    /// Empty: default.
+    /// The tenant. Empty means `default`.
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
-    /// Empty: default.
+    /// The namespace. Empty means `default`.
     #[prost(string, tag = "2")]
     pub namespace: ::prost::alloc::string::String,
 }
@@ -2620,209 +2774,234 @@ pub struct GetNamespaceRegionsRequest {
 pub struct GetNamespaceRegionsResponse {
     #[prost(message, optional, tag = "1")]
     pub regions: ::core::option::Option<NamespaceRegions>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetGeoStatusRequest {
-    /// The next_page_token of the previous response of the same node.
+    /// The `next_page_token` of the previous response from the same node. Empty for the first page.
     #[prost(string, tag = "1")]
     pub page_token: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetGeoStatusResponse {
+    /// The id of the node that produced this response.
     #[prost(uint64, tag = "1")]
     pub answering_node: u64,
-    /// The region that this cluster is. Empty: none.
+    /// This cluster's region name. Empty if it has none.
     #[prost(string, tag = "2")]
     pub region: ::prost::alloc::string::String,
+    /// Outgoing replication, by link.
     #[prost(message, repeated, tag = "3")]
     pub links: ::prost::alloc::vec::Vec<LinkStatus>,
+    /// Incoming replication, by stream.
     #[prost(message, repeated, tag = "4")]
     pub arriving: ::prost::alloc::vec::Vec<ArrivingStream>,
-    /// Asks, frames and streams of other regions that this node refused since it started, by reason.
+    /// How many position requests, frames and streams from other regions this node has rejected since it started, by
+    /// reason.
     #[prost(btree_map = "string, uint64", tag = "5")]
     pub refused: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         u64,
     >,
-    /// Logs whose stream ended, as they were last heard of here.
+    /// The last known status of incoming logs whose stream has ended.
     #[prost(message, repeated, tag = "6")]
     pub last_heard: ::prost::alloc::vec::Vec<ArrivingLog>,
-    /// Not empty: more logs follow, which did not fit into 4 MiB. Every page lists all links and streams, each with its part
-    /// of the logs.
+    /// Not empty if more logs follow that did not fit into 4 MiB. Every page lists all links and streams, each with its
+    /// logs on that page.
     #[prost(string, tag = "7")]
     pub next_page_token: ::prost::alloc::string::String,
 }
-/// What a node ships to another region.
+/// The status of one node's replication to another region.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LinkStatus {
+    /// The name of the remote region.
     #[prost(string, tag = "1")]
     pub region: ::prost::alloc::string::String,
     #[prost(enumeration = "LinkState", tag = "2")]
     pub state: i32,
-    /// Why it is stalled, such as `DESTINATION_FULL`. Empty: it is not.
+    /// Why the link is stalled, such as `DESTINATION_FULL`. Empty if it is not.
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
-    /// In words, what is wrong.
+    /// A description of the problem for people.
     #[prost(string, tag = "4")]
     pub detail: ::prost::alloc::string::String,
-    /// Everything travels, and a probe came back from the other side's applied state a short time ago.
+    /// True if all logs are replicating and the remote region has recently answered an end-to-end probe from its applied
+    /// state.
     #[prost(bool, tag = "5")]
     pub healthy: bool,
-    /// The cap holds frames back.
+    /// True if the bandwidth cap is delaying frames.
     #[prost(bool, tag = "6")]
     pub throttled: bool,
-    /// Where the stream goes, or went last.
+    /// The endpoint of the current or most recent stream.
     #[prost(string, tag = "7")]
     pub endpoint: ::prost::alloc::string::String,
-    /// Bytes of frames since the node started, as they travelled, and those of the last seconds for each second.
+    /// The bytes of frames sent since the node started, after compression.
     #[prost(uint64, tag = "8")]
     pub shipped_bytes: u64,
+    /// The send rate over the last few seconds, in bytes per second.
     #[prost(uint64, tag = "9")]
     pub bytes_per_second: u64,
     #[prost(message, repeated, tag = "10")]
     pub logs: ::prost::alloc::vec::Vec<ShippedLog>,
-    /// The feature level of the stream: the lower of both clusters' levels. Absent while there is no stream.
+    /// The feature level of the stream, which is the lower of the two clusters' levels. Absent while there is no stream.
     #[prost(uint32, optional, tag = "11")]
     pub feature_level: ::core::option::Option<u32>,
 }
-/// How far a log is shipped.
+/// The replication progress of one outgoing log.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShippedLog {
+    /// The topic that the log belongs to.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// 16 bytes.
+    /// The id of the log, 16 bytes.
     #[prost(bytes = "bytes", tag = "3")]
     pub log_id: ::prost::bytes::Bytes,
-    /// The region whose log it is.
+    /// The region where the log's messages were published.
     #[prost(string, tag = "4")]
     pub origin: ::prost::alloc::string::String,
-    /// What the other region has, as last heard, and the end here.
+    /// The origin offset below which the remote region has covered the log, as last reported.
     #[prost(uint64, tag = "5")]
     pub watermark: u64,
+    /// The origin offset at which the log ends in this region, exclusive.
     #[prost(uint64, tag = "6")]
     pub end: u64,
-    /// By the origin's own clock, an upper bound.
+    /// An upper bound on the replication lag, in milliseconds by the origin's clock.
     #[prost(uint64, tag = "7")]
     pub lag_ms: u64,
-    /// Why it stands still, and in words. Empty: it does not.
+    /// Why the log is stalled. Empty if it is not.
     #[prost(string, tag = "8")]
     pub reason: ::prost::alloc::string::String,
+    /// A description of the problem for people.
     #[prost(string, tag = "9")]
     pub detail: ::prost::alloc::string::String,
+    /// True if the remote region has a different history of this log.
     #[prost(bool, tag = "10")]
     pub diverged: bool,
+    /// The bytes of frames sent for this log.
     #[prost(uint64, tag = "11")]
     pub shipped_bytes: u64,
-    /// Bytes that the other region lacks, about.
+    /// An estimate of the bytes that the remote region lacks.
     #[prost(uint64, tag = "12")]
     pub lag_bytes: u64,
 }
-/// A stream that another region opened to the answering node.
+/// A stream that another region opened to the responding node.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ArrivingStream {
-    /// Empty: it has not said yet.
+    /// The name of the remote region. Empty until it has identified itself.
     #[prost(string, tag = "1")]
     pub region: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub logs: ::prost::alloc::vec::Vec<ArrivingLog>,
 }
-/// A log that another region ships over a stream.
+/// The replication progress of one incoming log.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ArrivingLog {
+    /// The topic that the log belongs to.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// 16 bytes.
+    /// The id of the log, 16 bytes.
     #[prost(bytes = "bytes", tag = "3")]
     pub log_id: ::prost::bytes::Bytes,
+    /// The region where the log's messages were published.
     #[prost(string, tag = "4")]
     pub origin: ::prost::alloc::string::String,
-    /// What is here.
+    /// The origin offset below which this region has covered the log.
     #[prost(uint64, tag = "5")]
     pub watermark: u64,
-    /// What is missing as of the last heartbeat. Absent: there was none.
+    /// How far this region was behind at the origin's last heartbeat, in messages. Absent if there was no heartbeat.
     #[prost(uint64, optional, tag = "6")]
     pub lag_messages: ::core::option::Option<u64>,
+    /// The same lag in bytes.
     #[prost(uint64, optional, tag = "7")]
     pub lag_bytes: ::core::option::Option<u64>,
+    /// The same lag in milliseconds.
     #[prost(uint64, optional, tag = "8")]
     pub lag_ms: ::core::option::Option<u64>,
-    /// For how long there was no heartbeat: what came into the log since is unknown.
+    /// The time since the last heartbeat, in milliseconds. The lag does not include messages published since then.
     #[prost(uint64, optional, tag = "9")]
     pub silent_ms: ::core::option::Option<u64>,
 }
-/// Which region decides what a tenant shares with others: its namespaces that replicate, and their topics.
+/// A tenant's home: the only region in which its replicated namespaces and their topics can be changed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TenantHome {
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
+    /// The name of the home region.
     #[prost(string, tag = "2")]
     pub home: ::prost::alloc::string::String,
-    /// Counts the homes that the tenant had.
+    /// Rises with each change of home.
     #[prost(uint64, tag = "3")]
     pub epoch: u64,
-    /// What of the home's changes is known here, by its control index.
+    /// The version of the home's metadata that this region has, normally the home's control index of the last change.
     #[prost(uint64, tag = "4")]
     pub version: u64,
-    /// To whom the home hands over. Empty: to nobody.
+    /// The region that the home is being moved to. Empty if no move is in progress.
     #[prost(string, tag = "5")]
     pub heir: ::prost::alloc::string::String,
-    /// What the home says and does not fit here, in words. It is tried again when something changes.
+    /// Descriptions of the home's settings that cannot be applied in this region. They are retried when something
+    /// changes.
     #[prost(string, repeated, tag = "6")]
     pub misfits: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Topics that were created here while another region became the home: nobody publishes to them until they are settled.
+    /// The tenant's topics in this region that the home does not list. They reject publishes until `SettleOrphanedTopic`
+    /// is called.
     #[prost(string, repeated, tag = "7")]
     pub orphaned_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListHomesRequest {
-    /// The next_page_token of the previous response.
+    /// The `next_page_token` of the previous response. Empty for the first page.
     #[prost(string, tag = "1")]
     pub page_token: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListHomesResponse {
-    /// The region that this cluster is. Empty: none.
+    /// This cluster's region name. Empty if it has none.
     #[prost(string, tag = "1")]
     pub region: ::prost::alloc::string::String,
-    /// Those that share something, by name.
+    /// The tenants that have replicated metadata, ordered by name.
     #[prost(message, repeated, tag = "2")]
     pub homes: ::prost::alloc::vec::Vec<TenantHome>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "3")]
     pub control_index: u64,
-    /// Not empty: more homes follow, which did not fit into 4 MiB.
+    /// Not empty if more homes follow that did not fit into 4 MiB.
     #[prost(string, tag = "4")]
     pub next_page_token: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveHomeRequest {
-    /// Empty: default.
+    /// The tenant. Empty means `default`.
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
-    /// Every namespace that the tenant shares must replicate there.
+    /// The new home. Every replicated namespace of the tenant must replicate to it.
     #[prost(string, tag = "2")]
     pub to_region: ::prost::alloc::string::String,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveHomeResponse {
-    /// The new home begins once it has everything: until then nobody changes what is shared.
+    /// The move completes once the new home has caught up. Until then, the tenant's replicated metadata cannot be
+    /// changed.
     #[prost(message, optional, tag = "1")]
     pub home: ::core::option::Option<TenantHome>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PromoteHomeRequest {
-    /// Empty: default.
+    /// The tenant. Empty means `default`.
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "2")]
     pub request_id: ::prost::alloc::string::String,
 }
@@ -2830,127 +3009,139 @@ pub struct PromoteHomeRequest {
 pub struct PromoteHomeResponse {
     #[prost(message, optional, tag = "1")]
     pub home: ::core::option::Option<TenantHome>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SettleOrphanedTopicRequest {
-    /// `tenants/{tenant}/namespaces/{namespace}/topics/{topic}`, `tenant/namespace/topic`, `namespace/topic` or `topic`.
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
-    /// It is offered to the home, which lists it from then on. Otherwise it is deleted, with its messages.
+    /// If true, the topic is offered to the home, which lists it from then on. If false, it is deleted in this region,
+    /// with its messages.
     #[prost(bool, tag = "2")]
     pub adopt: bool,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SettleOrphanedTopicResponse {
+    /// The control index as of this response.
     #[prost(uint64, tag = "1")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CompareLogsRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// With whom.
+    /// The region to compare with.
     #[prost(string, tag = "3")]
     pub region: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CompareLogsResponse {
-    /// The partition's own log first.
+    /// The partition's own log comes first, followed by those of other origins.
     #[prost(message, repeated, tag = "1")]
     pub logs: ::prost::alloc::vec::Vec<ComparedLog>,
 }
-/// What two regions have of one log.
+/// The result of comparing one log in two regions. Offsets are those of the origin.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ComparedLog {
-    /// 16 bytes.
+    /// The id of the log, 16 bytes.
     #[prost(bytes = "bytes", tag = "1")]
     pub log_id: ::prost::bytes::Bytes,
-    /// The region whose log it is.
+    /// The region where the log's messages were published.
     #[prost(string, tag = "2")]
     pub origin: ::prost::alloc::string::String,
+    /// The end of the log in this region, exclusive.
     #[prost(uint64, tag = "3")]
     pub end_here: u64,
-    /// Absent: nothing of it is there.
+    /// The end of the log in the other region, exclusive. Absent if that region has none of it.
     #[prost(uint64, optional, tag = "4")]
     pub end_there: ::core::option::Option<u64>,
-    /// Everything below is the same. Absent: there is nothing that both have.
+    /// The logs are identical below this offset. Absent if the regions have no part in common.
     #[prost(uint64, optional, tag = "5")]
     pub same_to: ::core::option::Option<u64>,
-    /// Absent: whatever both have is the same.
+    /// Absent if the part that both regions have is identical.
     #[prost(message, optional, tag = "6")]
     pub difference: ::core::option::Option<LogDifference>,
-    /// Offsets that one of both took without comparing histories: what lies before is not proved by what lies behind.
+    /// The number of offsets that one of the regions accepted without checking the hash chain. A match after such
+    /// offsets proves nothing about the messages before them.
     #[prost(uint64, tag = "7")]
     pub unverified: u64,
 }
-/// Where histories part: the first difference lies behind `same_to`, and no later than `at`.
+/// Locates a divergence: the first difference lies after `ComparedLog.same_to` and no later than `at`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogDifference {
+    /// An offset at which the chain heads differ.
     #[prost(uint64, tag = "1")]
     pub at: u64,
-    /// 32 bytes each.
+    /// The chain head at that offset in this region, 32 bytes.
     #[prost(bytes = "bytes", tag = "2")]
     pub head_here: ::prost::bytes::Bytes,
+    /// The chain head at that offset in the other region, 32 bytes.
     #[prost(bytes = "bytes", tag = "3")]
     pub head_there: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScrubLogRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// 16 bytes. Empty: the partition's own one.
+    /// The id of the log, 16 bytes. If empty, the partition's own log is verified.
     #[prost(bytes = "bytes", tag = "3")]
     pub log_id: ::prost::bytes::Bytes,
-    /// Whose copy.
+    /// The id of the node whose replica is verified.
     #[prost(uint64, tag = "4")]
     pub node: u64,
-    /// Where the last answer ended.
+    /// The offset to continue from: 0 at first, and then the `to` of the previous response.
     #[prost(uint64, tag = "5")]
     pub from: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScrubLogResponse {
-    /// Up to where everything was looked at, and is as it was.
+    /// The log is verified and intact below this offset.
     #[prost(uint64, tag = "1")]
     pub to: u64,
-    /// Where the log ends on that node. Reached, nothing is left.
+    /// The end of the log on that node. The scrub is complete when `to` reaches it.
     #[prost(uint64, tag = "2")]
     pub end: u64,
+    /// The number of batches verified by this call.
     #[prost(uint64, tag = "3")]
     pub batches: u64,
+    /// The number of bytes verified by this call.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
-    /// Offsets of which nothing is stored there, so that nothing can be said of them.
+    /// The number of offsets that could not be verified because the node stores nothing for them.
     #[prost(uint64, tag = "5")]
     pub unverifiable: u64,
-    /// The first thing that is wrong, behind `to`. Absent: nothing is.
+    /// A description of the first corruption after `to`. Absent if none was found.
     #[prost(string, optional, tag = "6")]
     pub damage: ::core::option::Option<::prost::alloc::string::String>,
 }
-/// What a node's part of a link is doing.
+/// The state of a link on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum LinkState {
     Unspecified = 0,
-    /// Waiting to connect, or for the connection.
+    /// The node is connecting, or waiting to reconnect.
     Connecting = 1,
-    /// Connected; the other region has not said yet what it has.
+    /// The node is connected, and waits for the remote region to report its positions.
     Syncing = 2,
-    /// Everything that there is travels.
+    /// Replication is running for all logs.
     Shipping = 3,
-    /// Something does not move; the reason says why.
+    /// At least one log makes no progress. `LinkStatus.reason` gives the cause.
     Stalled = 4,
-    /// Histories differ. Only an operator ends this.
+    /// The regions have different histories of a log. The link stays halted until an operator intervenes.
     Diverged = 5,
-    /// An operator stopped it.
+    /// An operator paused the link.
     Paused = 6,
 }
 impl LinkState {
@@ -2994,8 +3185,9 @@ pub mod geo_admin_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Other regions: links to them, by which ways messages go, and which namespaces replicate where. Each region is told
-    /// for itself. Every change is linearizable and says at which control index it took effect.
+    /// Manages geo-replication: links to other regions, routes, the regions of each namespace, and home regions. Links and
+    /// routes must be configured in each region separately. Changes are linearizable; see `AdminService` for
+    /// `control_index` and `request_id`.
     #[derive(Debug, Clone)]
     pub struct GeoAdminServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3076,7 +3268,7 @@ pub mod geo_admin_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Adds a link to another region. ALREADY_EXISTS: there is one.
+        /// Adds a link to another region. Fails with `ALREADY_EXISTS` if there is one.
         pub async fn add_link(
             &mut self,
             request: impl tonic::IntoRequest<super::AddLinkRequest>,
@@ -3101,6 +3293,7 @@ pub mod geo_admin_service_client {
                 .insert(GrpcMethod::new("meridian.admin.v1.GeoAdminService", "AddLink"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists this region's links.
         pub async fn list_links(
             &mut self,
             request: impl tonic::IntoRequest<super::ListLinksRequest>,
@@ -3127,7 +3320,7 @@ pub mod geo_admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Changes what is given, and leaves the rest as it is.
+        /// Changes the fields that are set in the request and keeps the others.
         pub async fn update_link(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateLinkRequest>,
@@ -3154,7 +3347,7 @@ pub mod geo_admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Removes a link that no namespace needs.
+        /// Removes a link. Fails with `CONFLICT` while a namespace needs it.
         pub async fn remove_link(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveLinkRequest>,
@@ -3181,8 +3374,8 @@ pub mod geo_admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Says whether another region is waited for. One that is lost is not: not by retention, not by acks that ask for all
-        /// regions, not by causal tokens. Its link stays and ships as soon as somebody answers there.
+        /// Marks another region as lost, or clears that mark. Retention, causal tokens and `AwaitRegions` for all regions do
+        /// not wait for a lost region. Its link remains, and resumes replication as soon as the region responds.
         pub async fn set_region_lost(
             &mut self,
             request: impl tonic::IntoRequest<super::SetRegionLostRequest>,
@@ -3209,7 +3402,7 @@ pub mod geo_admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Says by which regions messages go: the same in each region, under a higher epoch than before.
+        /// Sets the route table. Set the same table with the same epoch in every region.
         pub async fn set_routes(
             &mut self,
             request: impl tonic::IntoRequest<super::SetRoutesRequest>,
@@ -3236,6 +3429,7 @@ pub mod geo_admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the route table.
         pub async fn get_routes(
             &mut self,
             request: impl tonic::IntoRequest<super::GetRoutesRequest>,
@@ -3262,7 +3456,7 @@ pub mod geo_admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Says to which regions a namespace replicates, and where its messages may be.
+        /// Sets the regions that a namespace replicates to, and its residency rule.
         pub async fn set_namespace_regions(
             &mut self,
             request: impl tonic::IntoRequest<super::SetNamespaceRegionsRequest>,
@@ -3292,6 +3486,7 @@ pub mod geo_admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Returns a namespace's regions and residency rule.
         pub async fn get_namespace_regions(
             &mut self,
             request: impl tonic::IntoRequest<super::GetNamespaceRegionsRequest>,
@@ -3321,8 +3516,8 @@ pub mod geo_admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// What the answering node ships to other regions, and what other regions ship to it. Each node ships the partitions that
-        /// it leads, so all nodes are to be asked.
+        /// Returns the called node's outgoing and incoming replication. Each node replicates the partitions that it leads,
+        /// so query every node for a complete picture.
         pub async fn get_geo_status(
             &mut self,
             request: impl tonic::IntoRequest<super::GetGeoStatusRequest>,
@@ -3349,7 +3544,7 @@ pub mod geo_admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Which region decides what each tenant shares with others, and how much of that is known here.
+        /// Lists each tenant's home region, and the version of its replicated metadata that this region has.
         pub async fn list_homes(
             &mut self,
             request: impl tonic::IntoRequest<super::ListHomesRequest>,
@@ -3376,7 +3571,7 @@ pub mod geo_admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Hands what a tenant shares over to another region. Asked of the present home.
+        /// Hands a tenant's home over to another region. Call it in the current home.
         pub async fn move_home(
             &mut self,
             request: impl tonic::IntoRequest<super::MoveHomeRequest>,
@@ -3403,7 +3598,7 @@ pub mod geo_admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Makes this region the home, whatever the present one does: for a home that is lost.
+        /// Makes this region a tenant's home without involving the current home. Use it when the home is lost.
         pub async fn promote_home(
             &mut self,
             request: impl tonic::IntoRequest<super::PromoteHomeRequest>,
@@ -3430,7 +3625,8 @@ pub mod geo_admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Says what becomes of a topic that was created here while another region became the home.
+        /// Adopts or deletes an orphaned topic: a topic of a replicated namespace that the home does not list, as after a
+        /// promotion or a restore.
         pub async fn settle_orphaned_topic(
             &mut self,
             request: impl tonic::IntoRequest<super::SettleOrphanedTopicRequest>,
@@ -3460,7 +3656,7 @@ pub mod geo_admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Compares what this region has of a partition's logs with what another region has, by their chains: no message is moved.
+        /// Compares the hash chains of a partition's logs with those in another region. No messages are transferred.
         pub async fn compare_logs(
             &mut self,
             request: impl tonic::IntoRequest<super::CompareLogsRequest>,
@@ -3487,7 +3683,8 @@ pub mod geo_admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Computes the chain of a log anew from the bytes that one node has stored, a part at a time.
+        /// Verifies part of a log on one node by recomputing its hash chain from the stored bytes. Repeat the call to cover
+        /// the whole log.
         pub async fn scrub_log(
             &mut self,
             request: impl tonic::IntoRequest<super::ScrubLogRequest>,
@@ -3529,11 +3726,12 @@ pub mod geo_admin_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with GeoAdminServiceServer.
     #[async_trait]
     pub trait GeoAdminService: std::marker::Send + std::marker::Sync + 'static {
-        /// Adds a link to another region. ALREADY_EXISTS: there is one.
+        /// Adds a link to another region. Fails with `ALREADY_EXISTS` if there is one.
         async fn add_link(
             &self,
             request: tonic::Request<super::AddLinkRequest>,
         ) -> std::result::Result<tonic::Response<super::AddLinkResponse>, tonic::Status>;
+        /// Lists this region's links.
         async fn list_links(
             &self,
             request: tonic::Request<super::ListLinksRequest>,
@@ -3541,7 +3739,7 @@ pub mod geo_admin_service_server {
             tonic::Response<super::ListLinksResponse>,
             tonic::Status,
         >;
-        /// Changes what is given, and leaves the rest as it is.
+        /// Changes the fields that are set in the request and keeps the others.
         async fn update_link(
             &self,
             request: tonic::Request<super::UpdateLinkRequest>,
@@ -3549,7 +3747,7 @@ pub mod geo_admin_service_server {
             tonic::Response<super::UpdateLinkResponse>,
             tonic::Status,
         >;
-        /// Removes a link that no namespace needs.
+        /// Removes a link. Fails with `CONFLICT` while a namespace needs it.
         async fn remove_link(
             &self,
             request: tonic::Request<super::RemoveLinkRequest>,
@@ -3557,8 +3755,8 @@ pub mod geo_admin_service_server {
             tonic::Response<super::RemoveLinkResponse>,
             tonic::Status,
         >;
-        /// Says whether another region is waited for. One that is lost is not: not by retention, not by acks that ask for all
-        /// regions, not by causal tokens. Its link stays and ships as soon as somebody answers there.
+        /// Marks another region as lost, or clears that mark. Retention, causal tokens and `AwaitRegions` for all regions do
+        /// not wait for a lost region. Its link remains, and resumes replication as soon as the region responds.
         async fn set_region_lost(
             &self,
             request: tonic::Request<super::SetRegionLostRequest>,
@@ -3566,7 +3764,7 @@ pub mod geo_admin_service_server {
             tonic::Response<super::SetRegionLostResponse>,
             tonic::Status,
         >;
-        /// Says by which regions messages go: the same in each region, under a higher epoch than before.
+        /// Sets the route table. Set the same table with the same epoch in every region.
         async fn set_routes(
             &self,
             request: tonic::Request<super::SetRoutesRequest>,
@@ -3574,6 +3772,7 @@ pub mod geo_admin_service_server {
             tonic::Response<super::SetRoutesResponse>,
             tonic::Status,
         >;
+        /// Returns the route table.
         async fn get_routes(
             &self,
             request: tonic::Request<super::GetRoutesRequest>,
@@ -3581,7 +3780,7 @@ pub mod geo_admin_service_server {
             tonic::Response<super::GetRoutesResponse>,
             tonic::Status,
         >;
-        /// Says to which regions a namespace replicates, and where its messages may be.
+        /// Sets the regions that a namespace replicates to, and its residency rule.
         async fn set_namespace_regions(
             &self,
             request: tonic::Request<super::SetNamespaceRegionsRequest>,
@@ -3589,6 +3788,7 @@ pub mod geo_admin_service_server {
             tonic::Response<super::SetNamespaceRegionsResponse>,
             tonic::Status,
         >;
+        /// Returns a namespace's regions and residency rule.
         async fn get_namespace_regions(
             &self,
             request: tonic::Request<super::GetNamespaceRegionsRequest>,
@@ -3596,8 +3796,8 @@ pub mod geo_admin_service_server {
             tonic::Response<super::GetNamespaceRegionsResponse>,
             tonic::Status,
         >;
-        /// What the answering node ships to other regions, and what other regions ship to it. Each node ships the partitions that
-        /// it leads, so all nodes are to be asked.
+        /// Returns the called node's outgoing and incoming replication. Each node replicates the partitions that it leads,
+        /// so query every node for a complete picture.
         async fn get_geo_status(
             &self,
             request: tonic::Request<super::GetGeoStatusRequest>,
@@ -3605,7 +3805,7 @@ pub mod geo_admin_service_server {
             tonic::Response<super::GetGeoStatusResponse>,
             tonic::Status,
         >;
-        /// Which region decides what each tenant shares with others, and how much of that is known here.
+        /// Lists each tenant's home region, and the version of its replicated metadata that this region has.
         async fn list_homes(
             &self,
             request: tonic::Request<super::ListHomesRequest>,
@@ -3613,7 +3813,7 @@ pub mod geo_admin_service_server {
             tonic::Response<super::ListHomesResponse>,
             tonic::Status,
         >;
-        /// Hands what a tenant shares over to another region. Asked of the present home.
+        /// Hands a tenant's home over to another region. Call it in the current home.
         async fn move_home(
             &self,
             request: tonic::Request<super::MoveHomeRequest>,
@@ -3621,7 +3821,7 @@ pub mod geo_admin_service_server {
             tonic::Response<super::MoveHomeResponse>,
             tonic::Status,
         >;
-        /// Makes this region the home, whatever the present one does: for a home that is lost.
+        /// Makes this region a tenant's home without involving the current home. Use it when the home is lost.
         async fn promote_home(
             &self,
             request: tonic::Request<super::PromoteHomeRequest>,
@@ -3629,7 +3829,8 @@ pub mod geo_admin_service_server {
             tonic::Response<super::PromoteHomeResponse>,
             tonic::Status,
         >;
-        /// Says what becomes of a topic that was created here while another region became the home.
+        /// Adopts or deletes an orphaned topic: a topic of a replicated namespace that the home does not list, as after a
+        /// promotion or a restore.
         async fn settle_orphaned_topic(
             &self,
             request: tonic::Request<super::SettleOrphanedTopicRequest>,
@@ -3637,7 +3838,7 @@ pub mod geo_admin_service_server {
             tonic::Response<super::SettleOrphanedTopicResponse>,
             tonic::Status,
         >;
-        /// Compares what this region has of a partition's logs with what another region has, by their chains: no message is moved.
+        /// Compares the hash chains of a partition's logs with those in another region. No messages are transferred.
         async fn compare_logs(
             &self,
             request: tonic::Request<super::CompareLogsRequest>,
@@ -3645,7 +3846,8 @@ pub mod geo_admin_service_server {
             tonic::Response<super::CompareLogsResponse>,
             tonic::Status,
         >;
-        /// Computes the chain of a log anew from the bytes that one node has stored, a part at a time.
+        /// Verifies part of a log on one node by recomputing its hash chain from the stored bytes. Repeat the call to cover
+        /// the whole log.
         async fn scrub_log(
             &self,
             request: tonic::Request<super::ScrubLogRequest>,
@@ -3654,8 +3856,9 @@ pub mod geo_admin_service_server {
             tonic::Status,
         >;
     }
-    /// Other regions: links to them, by which ways messages go, and which namespaces replicate where. Each region is told
-    /// for itself. Every change is linearizable and says at which control index it took effect.
+    /// Manages geo-replication: links to other regions, routes, the regions of each namespace, and home regions. Links and
+    /// routes must be configured in each region separately. Changes are linearizable; see `AdminService` for
+    /// `control_index` and `request_id`.
     #[derive(Debug)]
     pub struct GeoAdminServiceServer<T> {
         inner: Arc<T>,
@@ -4506,35 +4709,41 @@ pub mod geo_admin_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// A subscription's identity and settings.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Subscription {
+    /// The topic that the subscription belongs to.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
+    /// The subscription name.
     #[prost(string, tag = "2")]
     pub subscription: ::prost::alloc::string::String,
-    /// This life of the name: one that is created again has another.
+    /// A unique id. A subscription that is deleted and created again gets a new one.
     #[prost(uint64, tag = "3")]
     pub id: u64,
     #[prost(message, optional, tag = "4")]
     pub settings: ::core::option::Option<super::super::v1::SubscriptionSettings>,
-    /// Where it began. In partitions that were added later it began with their first message.
+    /// The position where the subscription started. In partitions added later, it started at the first message.
     #[prost(message, optional, tag = "5")]
     pub start: ::core::option::Option<super::super::v1::SubscriptionStart>,
-    /// Send back with a change to make sure nobody else changed it.
+    /// The current version. Send it with a change to detect concurrent modification.
     #[prost(string, tag = "6")]
     pub etag: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateSubscriptionRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
+    /// The subscription name.
     #[prost(string, tag = "2")]
     pub subscription: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "3")]
     pub settings: ::core::option::Option<super::super::v1::SubscriptionSettings>,
-    /// Absent: behind the newest message.
+    /// If absent, the subscription starts after the newest message.
     #[prost(message, optional, tag = "4")]
     pub start: ::core::option::Option<super::super::v1::SubscriptionStart>,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "5")]
     pub request_id: ::prost::alloc::string::String,
 }
@@ -4542,16 +4751,19 @@ pub struct CreateSubscriptionRequest {
 pub struct CreateSubscriptionResponse {
     #[prost(message, optional, tag = "1")]
     pub subscription: ::core::option::Option<Subscription>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
-    /// Partitions that did not know it yet when the call's patience ended. Empty: all do.
+    /// The partitions that had not applied the subscription when the call stopped waiting. Empty if all have.
     #[prost(uint32, repeated, tag = "3")]
     pub pending_partitions: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetSubscriptionRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
+    /// The subscription name.
     #[prost(string, tag = "2")]
     pub subscription: ::prost::alloc::string::String,
 }
@@ -4559,125 +4771,139 @@ pub struct GetSubscriptionRequest {
 pub struct GetSubscriptionResponse {
     #[prost(message, optional, tag = "1")]
     pub subscription: ::core::option::Option<Subscription>,
-    /// In order of the partition number.
+    /// Ordered by partition number.
     #[prost(message, repeated, tag = "2")]
     pub partitions: ::prost::alloc::vec::Vec<SubscriptionPartition>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "3")]
     pub control_index: u64,
 }
+/// A subscription's status in one partition, or the reason why it is unavailable.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscriptionPartition {
     #[prost(uint32, tag = "1")]
     pub partition: u32,
-    /// Absent: the partition does not know the subscription yet, or its leader could not be asked.
+    /// Absent if the partition has not applied the subscription yet, or its leader could not be queried.
     #[prost(message, optional, tag = "2")]
     pub standing: ::core::option::Option<SubscriptionStanding>,
-    /// Why the leader could not be asked.
+    /// Why the leader could not be queried.
     #[prost(message, optional, tag = "3")]
     pub failure: ::core::option::Option<super::super::v1::Failure>,
 }
-/// How a subscription stands in one partition.
+/// The cursor state and statistics of a subscription in one partition.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscriptionStanding {
+    /// The id of the node that leads the partition.
     #[prost(uint64, tag = "1")]
     pub leader_node: u64,
-    /// The control index of the settings in force there.
+    /// The control index of the settings that the partition has applied.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
-    /// Messages below are settled: acked, expired, dropped, or dead letters.
+    /// The ack floor. All messages below this offset are settled: acked, expired, dropped or dead-lettered. Delayed
+    /// messages are tracked separately.
     #[prost(uint64, tag = "3")]
     pub floor: u64,
-    /// What is settled above the floor, in order: the first ranges.
+    /// The first of the individually settled ranges above the floor, in offset order.
     #[prost(message, repeated, tag = "4")]
     pub settled: ::prost::alloc::vec::Vec<super::super::v1::OffsetRange>,
-    /// How many ranges there are.
+    /// The total number of settled ranges above the floor.
     #[prost(uint64, tag = "5")]
     pub settled_ranges: u64,
+    /// The offset of the oldest retained message.
     #[prost(uint64, tag = "6")]
     pub log_start: u64,
+    /// The offset after the last message.
     #[prost(uint64, tag = "7")]
     pub log_end: u64,
-    /// Messages to be settled, delayed ones not counted.
+    /// The number of unsettled messages, excluding delayed ones.
     #[prost(uint64, tag = "8")]
     pub backlog_messages: u64,
-    /// Delayed messages to be settled, whether their time has come or not.
+    /// The number of unsettled delayed messages, whether or not they are due.
     #[prost(uint64, tag = "9")]
     pub delayed_messages: u64,
-    /// Whether there may be fewer delayed messages than that: retention took some of them.
+    /// True if `delayed_messages` is only an upper bound, because retention removed some delayed messages.
     #[prost(bool, tag = "10")]
     pub delayed_at_most: bool,
     /// Rises with each seek.
     #[prost(uint64, tag = "11")]
     pub seek_epoch: u64,
-    /// Messages of which an attempt failed, and which are tried again.
+    /// The number of messages that have a failed attempt and will be retried.
     #[prost(uint64, tag = "12")]
     pub failed_messages: u64,
-    /// Dead letters on their way.
+    /// The number of dead letters that have not reached their destination yet.
     #[prost(uint64, tag = "13")]
     pub dead_letters: u64,
-    /// Messages that expired.
+    /// The number of messages that expired.
     #[prost(uint64, tag = "14")]
     pub expired_messages: u64,
-    /// Messages that retention took before they were settled.
+    /// The number of messages that retention removed before they were settled.
     #[prost(uint64, tag = "15")]
     pub dropped_messages: u64,
-    /// Exclusive and failover: who owns the partition, 16 bytes. Empty: nobody.
+    /// For exclusive and failover subscriptions: the id of the consumer that owns the partition, 16 bytes. Empty if
+    /// there is none.
     #[prost(bytes = "bytes", tag = "16")]
     pub owner: ::prost::bytes::Bytes,
+    /// Rises with each change of owner.
     #[prost(uint64, tag = "17")]
     pub owner_epoch: u64,
-    /// Consumers that take part.
+    /// The number of attached consumers.
     #[prost(uint64, tag = "18")]
     pub consumers: u64,
-    /// For how long nobody took part, at least: the leader knows of nobody from before it began to lead.
+    /// A lower bound on the time without consumers, in milliseconds. It restarts when the partition's leader changes.
     #[prost(uint64, tag = "19")]
     pub unused_ms: u64,
-    /// Stored bytes of the batches of which a message is to be settled. A batch counts as a whole, delayed messages that
-    /// were not passed yet are among them. Absent where it was not asked for.
+    /// The stored size of the batches that contain an unsettled message, in bytes. Each batch counts in full, and so do
+    /// delayed batches that dispatch has not reached yet. Absent if it was not requested.
     #[prost(uint64, optional, tag = "20")]
     pub backlog_bytes: ::core::option::Option<u64>,
-    /// Whether there may be fewer bytes than that: too much of the log is settled in part.
+    /// True if `backlog_bytes` is only an upper bound, because too much of the log is partly settled to count it
+    /// exactly.
     #[prost(bool, tag = "21")]
     pub backlog_bytes_at_most: bool,
-    /// Bytes of the partition that retention would remove, and keeps for subscriptions.
+    /// The bytes of the partition that are past the retention limit but are kept for subscriptions.
     #[prost(uint64, tag = "22")]
     pub retention_held_bytes: u64,
-    /// Bytes of batches that were carried up the partition's log because a subscription waits for them.
+    /// The bytes of batches that were relocated: rewritten at the end of the Raft log because a subscription still needs
+    /// them.
     #[prost(uint64, tag = "23")]
     pub relocated_bytes: u64,
-    /// Absent: the subscription belongs to this region alone.
+    /// Absent unless the subscription is replicated.
     #[prost(message, optional, tag = "24")]
     pub shared: ::core::option::Option<SharedStanding>,
-    /// Where retention took messages the last time that some of them were not settled: from the first of these to where the
-    /// log began afterwards. Absent: it never did.
+    /// The most recent range in which retention removed unsettled messages: from the first such message to the new start
+    /// of the log. Absent if that has never happened.
     #[prost(message, optional, tag = "25")]
     pub dropped: ::core::option::Option<super::super::v1::OffsetRange>,
 }
-/// How a subscription that regions share stands in one partition.
+/// The replication status of a replicated subscription in one partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SharedStanding {
-    /// Where consumers are served. Empty: that is not known here yet.
+    /// The region that serves consumers. Empty if this region does not know it yet.
     #[prost(string, tag = "1")]
     pub active_region: ::prost::alloc::string::String,
-    /// Rises with each takeover and each seek, in whatever region.
+    /// Rises with each takeover and each seek, in any region.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
-    /// Ranges of acked messages over all logs: what it takes to keep them.
+    /// The number of acked ranges over all origin logs, which determines the size of the replicated state.
     #[prost(uint64, tag = "3")]
     pub acked_ranges: u64,
-    /// Messages that were acked here and that other regions are not told of, because there are too many holes.
+    /// The number of messages that were acked here but whose acks are not replicated, because the limit on acked ranges
+    /// was reached. A takeover redelivers them.
     #[prost(uint64, tag = "4")]
     pub untold_messages: u64,
-    /// 32 bytes: equal where two regions know the same.
+    /// A hash of the replicated ack state, 32 bytes. It is equal in regions that have the same state.
     #[prost(bytes = "bytes", tag = "5")]
     pub digest: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListSubscriptionsRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
+    /// The maximum number of results, up to 1,000. 0 means 1,000.
     #[prost(uint32, tag = "2")]
     pub page_size: u32,
+    /// The `next_page_token` of the previous response. Empty for the first page.
     #[prost(string, tag = "3")]
     pub page_token: ::prost::alloc::string::String,
 }
@@ -4685,22 +4911,27 @@ pub struct ListSubscriptionsRequest {
 pub struct ListSubscriptionsResponse {
     #[prost(message, repeated, tag = "1")]
     pub subscriptions: ::prost::alloc::vec::Vec<Subscription>,
+    /// The `page_token` for the next page. Empty on the last page.
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
+    /// The control index as of this response.
     #[prost(uint64, tag = "3")]
     pub control_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateSubscriptionRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
+    /// The subscription name.
     #[prost(string, tag = "2")]
     pub subscription: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "3")]
     pub settings: ::core::option::Option<super::super::v1::SubscriptionSettings>,
-    /// Absent or empty: whatever the version.
+    /// If not empty, the call fails with `CONFLICT` unless this is the current etag.
     #[prost(string, tag = "4")]
     pub etag: ::prost::alloc::string::String,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "5")]
     pub request_id: ::prost::alloc::string::String,
 }
@@ -4708,39 +4939,46 @@ pub struct UpdateSubscriptionRequest {
 pub struct UpdateSubscriptionResponse {
     #[prost(message, optional, tag = "1")]
     pub subscription: ::core::option::Option<Subscription>,
+    /// The control index as of this response.
     #[prost(uint64, tag = "2")]
     pub control_index: u64,
-    /// Partitions where the change is not active yet.
+    /// The partitions that have not applied the change yet.
     #[prost(uint32, repeated, tag = "3")]
     pub pending_partitions: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteSubscriptionRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
+    /// The subscription name.
     #[prost(string, tag = "2")]
     pub subscription: ::prost::alloc::string::String,
-    /// Absent or empty: whatever the version.
+    /// If not empty, the call fails with `CONFLICT` unless this is the current etag.
     #[prost(string, tag = "3")]
     pub etag: ::prost::alloc::string::String,
+    /// An optional idempotency key. A retry with the same id returns the first result.
     #[prost(string, tag = "4")]
     pub request_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteSubscriptionResponse {
+    /// The control index as of this response.
     #[prost(uint64, tag = "1")]
     pub control_index: u64,
-    /// Partitions that have not dropped it yet.
+    /// The partitions that have not applied the deletion yet.
     #[prost(uint32, repeated, tag = "2")]
     pub pending_partitions: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SeekSubscriptionRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
+    /// The subscription name.
     #[prost(string, tag = "2")]
     pub subscription: ::prost::alloc::string::String,
-    /// Absent: all. An offset needs it where the topic has more than one.
+    /// If absent, the seek applies to all partitions. Required to seek to an offset in a topic with several partitions.
     #[prost(uint32, optional, tag = "3")]
     pub partition: ::core::option::Option<u32>,
     #[prost(message, optional, tag = "4")]
@@ -4751,28 +4989,32 @@ pub struct SeekSubscriptionResponse {
     #[prost(message, repeated, tag = "1")]
     pub partitions: ::prost::alloc::vec::Vec<MovedPartition>,
 }
-/// Where a subscription goes on in a partition.
+/// A subscription's position in one partition after a seek, skip or clear.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MovedPartition {
     #[prost(uint32, tag = "1")]
     pub partition: u32,
+    /// The new ack floor.
     #[prost(uint64, tag = "2")]
     pub floor: u64,
+    /// The seek epoch now in effect.
     #[prost(uint64, tag = "3")]
     pub seek_epoch: u64,
-    /// Messages that were skipped.
+    /// The number of messages that were skipped.
     #[prost(uint64, tag = "4")]
     pub skipped_messages: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SkipMessagesRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
+    /// The subscription name.
     #[prost(string, tag = "2")]
     pub subscription: ::prost::alloc::string::String,
     #[prost(uint32, tag = "3")]
     pub partition: u32,
-    /// How many. Fewer where there are fewer.
+    /// The number of messages to skip. Fewer may be skipped; the response has the count.
     #[prost(uint64, tag = "4")]
     pub messages: u64,
 }
@@ -4783,27 +5025,31 @@ pub struct SkipMessagesResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TakeOverSubscriptionRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
+    /// The subscription name.
     #[prost(string, tag = "2")]
     pub subscription: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TakeOverSubscriptionResponse {
-    /// The epoch that began.
+    /// The new epoch of the replicated subscription.
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
-    /// Partitions without a leader at the moment: there the other region stays the active one. Ask again.
+    /// The partitions that have no leader at present. The previous region remains active for them, so repeat the call.
     #[prost(uint32, repeated, tag = "2")]
     pub pending_partitions: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClearBacklogRequest {
+    /// The topic name, in any form that `LookupTopic` accepts.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
+    /// The subscription name.
     #[prost(string, tag = "2")]
     pub subscription: ::prost::alloc::string::String,
-    /// Absent: all.
+    /// If absent, all partitions are cleared.
     #[prost(uint32, optional, tag = "3")]
     pub partition: ::core::option::Option<u32>,
 }
@@ -4823,7 +5069,11 @@ pub mod subscription_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Subscriptions of topics. Every change of settings is linearizable and says at which control index it took effect.
+    /// Manages subscriptions. Changes to settings are linearizable; see `AdminService` for `control_index` and
+    /// `request_id`.
+    ///
+    /// Seeking, skipping and clearing act on one partition at a time and are not idempotent. After an error some
+    /// partitions may have moved, so check `GetSubscription` before retrying.
     #[derive(Debug, Clone)]
     pub struct SubscriptionServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4904,8 +5154,9 @@ pub mod subscription_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Returns when every partition knows it, or says which do not yet: there nothing is lost for one that begins at the
-        /// earliest message; one that begins at the latest begins when the partition is told.
+        /// Creates a subscription and waits up to 10 s for every partition to apply it. In a partition that is still
+        /// pending, a subscription that starts at `earliest` misses nothing, but one that starts at `latest` begins only
+        /// when that partition applies it.
         pub async fn create_subscription(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateSubscriptionRequest>,
@@ -4935,7 +5186,7 @@ pub mod subscription_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Settings, and how it stands in each partition as its leader knows it.
+        /// Returns a subscription's settings, and its status in each partition as reported by the partition's leader.
         pub async fn get_subscription(
             &mut self,
             request: impl tonic::IntoRequest<super::GetSubscriptionRequest>,
@@ -4965,6 +5216,7 @@ pub mod subscription_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Lists a topic's subscriptions by name.
         pub async fn list_subscriptions(
             &mut self,
             request: impl tonic::IntoRequest<super::ListSubscriptionsRequest>,
@@ -4994,7 +5246,7 @@ pub mod subscription_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Replaces the settings. The kind stays.
+        /// Replaces all settings of a subscription. The kind cannot be changed.
         pub async fn update_subscription(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateSubscriptionRequest>,
@@ -5024,8 +5276,8 @@ pub mod subscription_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Forgets a subscription with all that was acked, and with dead letters that have not arrived yet. A later one of the
-        /// same name is another one.
+        /// Deletes a subscription with its acks and any dead letters that have not been moved yet. A later subscription of
+        /// the same name has a different id.
         pub async fn delete_subscription(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteSubscriptionRequest>,
@@ -5055,7 +5307,8 @@ pub mod subscription_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Goes on elsewhere, with everything from there on unacked. Acks of what was delivered before are refused.
+        /// Moves a subscription to another position. Every message from there on becomes unacked, and acks of earlier
+        /// deliveries are rejected.
         pub async fn seek_subscription(
             &mut self,
             request: impl tonic::IntoRequest<super::SeekSubscriptionRequest>,
@@ -5085,7 +5338,7 @@ pub mod subscription_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Acks the next messages of a partition unseen. Delayed messages are left alone.
+        /// Acks the next messages of a partition without delivering them. Delayed messages are not skipped.
         pub async fn skip_messages(
             &mut self,
             request: impl tonic::IntoRequest<super::SkipMessagesRequest>,
@@ -5115,7 +5368,7 @@ pub mod subscription_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Goes on behind the newest message, delayed ones included.
+        /// Moves a subscription to the end of the log, which also discards its delayed messages.
         pub async fn clear_backlog(
             &mut self,
             request: impl tonic::IntoRequest<super::ClearBacklogRequest>,
@@ -5145,8 +5398,8 @@ pub mod subscription_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Makes this region the active one of a subscription that regions share: consumers are served here from now on, with what
-        /// is known here of acks elsewhere. What was acked elsewhere and is not known here is delivered again.
+        /// Makes this region the active region of a replicated subscription, so that it serves the consumers from now on.
+        /// Messages whose acks have not arrived from other regions are redelivered.
         pub async fn take_over_subscription(
             &mut self,
             request: impl tonic::IntoRequest<super::TakeOverSubscriptionRequest>,
@@ -5191,8 +5444,9 @@ pub mod subscription_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with SubscriptionServiceServer.
     #[async_trait]
     pub trait SubscriptionService: std::marker::Send + std::marker::Sync + 'static {
-        /// Returns when every partition knows it, or says which do not yet: there nothing is lost for one that begins at the
-        /// earliest message; one that begins at the latest begins when the partition is told.
+        /// Creates a subscription and waits up to 10 s for every partition to apply it. In a partition that is still
+        /// pending, a subscription that starts at `earliest` misses nothing, but one that starts at `latest` begins only
+        /// when that partition applies it.
         async fn create_subscription(
             &self,
             request: tonic::Request<super::CreateSubscriptionRequest>,
@@ -5200,7 +5454,7 @@ pub mod subscription_service_server {
             tonic::Response<super::CreateSubscriptionResponse>,
             tonic::Status,
         >;
-        /// Settings, and how it stands in each partition as its leader knows it.
+        /// Returns a subscription's settings, and its status in each partition as reported by the partition's leader.
         async fn get_subscription(
             &self,
             request: tonic::Request<super::GetSubscriptionRequest>,
@@ -5208,6 +5462,7 @@ pub mod subscription_service_server {
             tonic::Response<super::GetSubscriptionResponse>,
             tonic::Status,
         >;
+        /// Lists a topic's subscriptions by name.
         async fn list_subscriptions(
             &self,
             request: tonic::Request<super::ListSubscriptionsRequest>,
@@ -5215,7 +5470,7 @@ pub mod subscription_service_server {
             tonic::Response<super::ListSubscriptionsResponse>,
             tonic::Status,
         >;
-        /// Replaces the settings. The kind stays.
+        /// Replaces all settings of a subscription. The kind cannot be changed.
         async fn update_subscription(
             &self,
             request: tonic::Request<super::UpdateSubscriptionRequest>,
@@ -5223,8 +5478,8 @@ pub mod subscription_service_server {
             tonic::Response<super::UpdateSubscriptionResponse>,
             tonic::Status,
         >;
-        /// Forgets a subscription with all that was acked, and with dead letters that have not arrived yet. A later one of the
-        /// same name is another one.
+        /// Deletes a subscription with its acks and any dead letters that have not been moved yet. A later subscription of
+        /// the same name has a different id.
         async fn delete_subscription(
             &self,
             request: tonic::Request<super::DeleteSubscriptionRequest>,
@@ -5232,7 +5487,8 @@ pub mod subscription_service_server {
             tonic::Response<super::DeleteSubscriptionResponse>,
             tonic::Status,
         >;
-        /// Goes on elsewhere, with everything from there on unacked. Acks of what was delivered before are refused.
+        /// Moves a subscription to another position. Every message from there on becomes unacked, and acks of earlier
+        /// deliveries are rejected.
         async fn seek_subscription(
             &self,
             request: tonic::Request<super::SeekSubscriptionRequest>,
@@ -5240,7 +5496,7 @@ pub mod subscription_service_server {
             tonic::Response<super::SeekSubscriptionResponse>,
             tonic::Status,
         >;
-        /// Acks the next messages of a partition unseen. Delayed messages are left alone.
+        /// Acks the next messages of a partition without delivering them. Delayed messages are not skipped.
         async fn skip_messages(
             &self,
             request: tonic::Request<super::SkipMessagesRequest>,
@@ -5248,7 +5504,7 @@ pub mod subscription_service_server {
             tonic::Response<super::SkipMessagesResponse>,
             tonic::Status,
         >;
-        /// Goes on behind the newest message, delayed ones included.
+        /// Moves a subscription to the end of the log, which also discards its delayed messages.
         async fn clear_backlog(
             &self,
             request: tonic::Request<super::ClearBacklogRequest>,
@@ -5256,8 +5512,8 @@ pub mod subscription_service_server {
             tonic::Response<super::ClearBacklogResponse>,
             tonic::Status,
         >;
-        /// Makes this region the active one of a subscription that regions share: consumers are served here from now on, with what
-        /// is known here of acks elsewhere. What was acked elsewhere and is not known here is delivered again.
+        /// Makes this region the active region of a replicated subscription, so that it serves the consumers from now on.
+        /// Messages whose acks have not arrived from other regions are redelivered.
         async fn take_over_subscription(
             &self,
             request: tonic::Request<super::TakeOverSubscriptionRequest>,
@@ -5266,7 +5522,11 @@ pub mod subscription_service_server {
             tonic::Status,
         >;
     }
-    /// Subscriptions of topics. Every change of settings is linearizable and says at which control index it took effect.
+    /// Manages subscriptions. Changes to settings are linearizable; see `AdminService` for `control_index` and
+    /// `request_id`.
+    ///
+    /// Seeking, skipping and clearing act on one partition at a time and are not idempotent. After an error some
+    /// partitions may have moved, so check `GetSubscription` before retrying.
     #[derive(Debug)]
     pub struct SubscriptionServiceServer<T> {
         inner: Arc<T>,

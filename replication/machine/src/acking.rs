@@ -1,9 +1,10 @@
-//! What messages of this partition are called in every region: by the log in which they were published, and the offset
-//! there. Shared subscriptions are told of in these words (GEO-4).
+//! Translates between local offsets and origin positions, for the acks of replicated subscriptions (GEO-4).
 //!
-//! Pure: whoever reads disks brings rows. A message from elsewhere has an offset in the own log too, at which no other
-//! region has one of ours: there it is a skip (`Elsewhere`). Such offsets count as acked with their neighbours, so that
-//! what is acked stays a few ranges where the logs of two regions alternate.
+//! In every region, a message is identified by the log in which it was published and its offset in that log.
+//!
+//! These functions are pure: the caller reads the rows. A message from another region also takes an offset in the local
+//! log, which other regions see as a skip (`Elsewhere`). Such offsets count as acked together with their neighbours, so
+//! that the ack set stays small when the logs of two regions interleave.
 
 use std::collections::BTreeMap;
 
@@ -12,27 +13,31 @@ use meridian_model::{LogId, Offset, OffsetRange};
 
 use crate::{IndexRow, PartitionMachine, Provenance};
 
-/// Messages that lie next to each other here and in the log that they were published in.
+/// A run of messages that is contiguous both in this partition and in its origin log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Named {
-    /// Where they are here.
+pub struct OriginRange {
+    /// The local offsets.
     pub here: OffsetRange,
-    /// The log that they were published in.
+    /// The log in which the messages were published.
     pub log: LogId,
-    /// The offset there of the first one.
+    /// The offset of the first message in the origin log.
     pub first: Offset,
 }
 
-impl Named {
-    /// Their offsets there.
+impl OriginRange {
+    /// The offsets in the origin log.
     pub fn there(&self) -> OffsetRange {
         OffsetRange::new(self.first, self.first.plus(self.here.len()))
     }
 }
 
-/// The messages of a range, by the index rows of the batches that hold them. Those of a log that is not known (which no
-/// machine writes) are left out.
-pub fn named(machine: &PartitionMachine, rows: &[(Offset, IndexRow)], within: OffsetRange) -> Vec<Named> {
+/// Maps the offsets of `within` to origin ranges, using the index rows of their batches. Rows of an unknown origin log,
+/// which the state machine never writes, are omitted.
+pub fn named(
+    machine: &PartitionMachine,
+    rows: &[(Offset, IndexRow)],
+    within: OffsetRange,
+) -> Vec<OriginRange> {
     let mut logs: BTreeMap<u32, Option<LogId>> = BTreeMap::new();
     let pieces = rows.iter().filter_map(|(base, row)| {
         let (from, to) = (within.from.max(*base), within.to.min(base.plus(u64::from(row.count))));
@@ -44,13 +49,13 @@ pub fn named(machine: &PartitionMachine, rows: &[(Offset, IndexRow)], within: Of
             }
             Provenance::Unstamped | Provenance::Stamped(_) => (machine.log_at(from), from),
         };
-        (!here.is_empty()).then_some(Named { here, log, first })
+        (!here.is_empty()).then_some(OriginRange { here, log, first })
     });
     pieces.collect()
 }
 
-/// The same of batches that stand further up the log.
-pub fn named_further_up(machine: &PartitionMachine, within: OffsetRange) -> Vec<Named> {
+/// Like [`named`], for relocated batches.
+pub fn named_further_up(machine: &PartitionMachine, within: OffsetRange) -> Vec<OriginRange> {
     let batches = machine.relocated_from(within.from).take_while(|batch| batch.base < within.to);
     let pieces = batches.filter_map(|batch| {
         let (range, (log, first)) = match batch.origin {
@@ -58,13 +63,13 @@ pub fn named_further_up(machine: &PartitionMachine, within: OffsetRange) -> Vec<
             None => (batch.range(), (machine.log_at(batch.base), batch.base)),
         };
         let here = OffsetRange::new(range.from.max(within.from), range.to.min(within.to));
-        Some(Named { here, log, first: first.plus(here.from.0 - range.from.0) })
+        Some(OriginRange { here, log, first: first.plus(here.from.0 - range.from.0) })
     });
     pieces.collect()
 }
 
-/// What other regions are to be told where consumers acked these messages, a whole range of this log.
-pub fn acks(machine: &PartitionMachine, range: OffsetRange, messages: &[Named], into: &mut AckSet) {
+/// Adds to `into` the acks to send to other regions for the acked local `range`, which holds `messages`.
+pub fn acks(machine: &PartitionMachine, range: OffsetRange, messages: &[OriginRange], into: &mut AckSet) {
     for own in machine.own_logs() {
         into.insert(own.log, OffsetRange::new(range.from.max(own.base), range.to.min(own.end)));
     }
@@ -73,7 +78,7 @@ pub fn acks(machine: &PartitionMachine, range: OffsetRange, messages: &[Named], 
     }
 }
 
-/// Adds what is skipped of a foreign log next to something that is acked, where it holds no message of that log.
+/// Adds those skips of a foreign log that touch an acked range and hold no message of that log.
 pub fn bridge(acked: &mut AckSet, log: LogId, skips: &[Skip]) {
     for skip in skips.iter().filter(|skip| skip.reason == SkipReason::Elsewhere) {
         if acked.of(log).is_some_and(|known| known.touching(skip.range).next().is_some()) {
@@ -82,15 +87,15 @@ pub fn bridge(acked: &mut AckSet, log: LogId, skips: &[Skip]) {
     }
 }
 
-/// Which of these messages are acked, in any region: by their offsets here, in order.
-pub fn acked_here(state: &AckState, messages: &[Named]) -> Vec<OffsetRange> {
+/// Returns the local offsets, in order, of those `messages` that are acked in any region.
+pub fn acked_here(state: &AckState, messages: &[OriginRange]) -> Vec<OffsetRange> {
     let mut acked: Vec<OffsetRange> = Vec::new();
     for piece in messages {
         let Some(known) = state.acked().of(piece.log) else { continue };
         let there = piece.there();
         let here = |offset: Offset| piece.here.from.plus(offset.0 - piece.first.0);
         let mut at = there.from;
-        // What lies between two that are not acked, and behind the last one.
+        // Add the ranges between unacked ranges, and the one after the last.
         for absent in known.absent_in(there).into_iter().chain([OffsetRange::one(there.to)]) {
             add(&mut acked, OffsetRange::new(here(at), here(absent.from)));
             at = absent.to;
@@ -107,12 +112,13 @@ fn add(ranges: &mut Vec<OffsetRange>, range: OffsetRange) {
     }
 }
 
-/// Everything below an offset of this log. `behind`: the messages from there on, up to the end, or up to where each known
-/// log has had one; `ends`: how far each foreign log was here when that was read.
+/// Returns the ack set for everything below the local offset `place`. `behind` lists the messages from there to the end
+/// of the log, or until every known origin has appeared. `ends` gives the coverage of each foreign log at the time of
+/// that read.
 pub fn below(
     machine: &PartitionMachine,
     place: Offset,
-    behind: &[Named],
+    behind: &[OriginRange],
     ends: impl IntoIterator<Item = (LogId, Offset)>,
 ) -> AckSet {
     let mut floors: BTreeMap<LogId, Offset> = ends.into_iter().collect();

@@ -1,25 +1,25 @@
-//! Why stored rows are not a machine's state.
+//! Errors for stored rows that are not a valid state.
 
 use crate::Table;
 use crate::wire::OutOfBytes;
 
-/// More than any index, offset, id, count or sum of bytes ever gets to.
+/// A bound that no real index, offset, id, count or byte total reaches.
 const COUNT_MAX: u64 = u64::MAX / 2;
 
-/// The rows do not make a state that this build could have written. Never repaired by guessing.
+/// The rows are not a state that this build could have written. They are never repaired by guessing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CorruptState {
-    /// There are rows, but not the one with the machine's scalars.
+    /// There are rows, but the core row is missing.
     #[error("the core row is missing")]
     NoCore,
     /// The rows were written by a newer build.
-    #[error("state format {0} is not known to this build")]
+    #[error("state format {0} is not supported by this build")]
     Version(u8),
-    /// The rows belong to another history of the partition.
-    #[error("the rows belong to another log")]
+    /// The rows belong to a different log id.
+    #[error("the stored state belongs to a different log")]
     OtherLog,
-    /// A number that nothing was ever counted up to.
-    #[error("a row of table {table:?} is damaged: nothing was ever counted up to one of its numbers")]
+    /// A counter is too large to be real.
+    #[error("a row of table {table:?} is damaged: a counter is out of range")]
     Uncountable {
         /// Its table.
         table: Table,
@@ -39,7 +39,7 @@ impl CorruptState {
         CorruptState::Row { table, why }
     }
 
-    /// Refuses numbers that nothing was ever counted up to, and on which counting could not go on.
+    /// Rejects numbers so large that they cannot be real and could overflow later.
     pub(crate) fn countable(table: Table, numbers: impl IntoIterator<Item = u64>) -> Result<(), Self> {
         match numbers.into_iter().all(|number| number < COUNT_MAX) {
             true => Ok(()),
@@ -49,6 +49,6 @@ impl CorruptState {
 
     /// For `map_err` on a reader.
     pub(crate) fn length(table: Table) -> impl Fn(OutOfBytes) -> Self {
-        move |OutOfBytes| CorruptState::Row { table, why: "length or flag" }
+        move |OutOfBytes| CorruptState::Row { table, why: "invalid length or flag" }
     }
 }

@@ -1,10 +1,10 @@
-//! What applying an entry changes: rows to write, in the words of tables and keys.
+//! The effects of applying an entry: the rows to write and delete.
 
 use meridian_model::{Offset, UnixMs};
 
-/// The entry being applied.
+/// The term and index of a Raft entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct At {
+pub struct EntryId {
     /// The Raft term it was proposed in.
     pub term: u64,
     /// Its Raft index.
@@ -15,7 +15,7 @@ pub struct At {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Table {
-    /// The few scalars of the machine, one row.
+    /// The state machine's scalar fields, in one row.
     Core = 1,
     /// Partition: closed segments, by the Raft index of their last entry.
     Segment = 2,
@@ -23,7 +23,7 @@ pub enum Table {
     Producer = 3,
     /// Partition: the dedup window, by producer id and slot.
     Sequence = 4,
-    /// Owned by the raft room: the membership that held at a segment's boundary.
+    /// Owned by the Raft crate: the membership at a segment boundary.
     BoundaryMembership = 5,
     /// Partition: subscriptions, by id.
     Subscription = 6,
@@ -31,9 +31,9 @@ pub enum Table {
     Settled = 7,
     /// Partition: messages with failed attempts, by subscription, time and offset.
     Attempts = 8,
-    /// Partition: where dead letters go, by subscription and history.
+    /// Partition: dead-letter destinations, by subscription and log id.
     Destination = 9,
-    /// Partition: dead letters on their way, by subscription, history and sequence.
+    /// Partition: dead letters in flight, by subscription, destination log id and sequence.
     DeadLetter = 10,
     /// Partition: dropped subscriptions, by id.
     DroppedSubscription = 11,
@@ -45,7 +45,7 @@ pub enum Table {
     /// Partition: delayed batches, by first offset, big-endian. The value: time u64, messages u32, delayed messages
     /// before it since the log began u64, little-endian. A row below the log's start means nothing.
     DelayedByOffset = 14,
-    /// Partition: batches that stand further up the log, by first offset.
+    /// Partition: relocated batches, by first offset.
     Relocated = 15,
     /// Control: nodes.
     Node = 16,
@@ -61,53 +61,53 @@ pub enum Table {
     Request = 21,
     /// Control: the segments of its own log, one row from the first trim on.
     ControlLog = 22,
-    /// Control: nodes that do not simply serve.
-    NodeDuty = 23,
-    /// Control: copies on their way out.
+    /// Control: nodes that are not serving.
+    NodeState = 23,
+    /// Control: replicas that are being removed.
     Move = 24,
     /// Control: subscriptions of topics, by topic and name.
     TopicSubscription = 25,
-    /// Control: what topics say about delivery, by topic.
+    /// Control: delay and expiry settings, by topic.
     TopicDelivery = 26,
-    /// Control: the region that the cluster is, one row.
+    /// Control: the cluster's region, one row.
     NamedRegion = 27,
     /// Control: links to other regions, by region.
     Link = 28,
-    /// Control: where the messages of namespaces go, by tenant and namespace.
+    /// Control: region settings, by tenant and namespace.
     NamespaceRegions = 29,
-    /// Control: by which regions messages go, one row.
+    /// Control: the route table, one row.
     Routes = 30,
-    /// Control: which region decides what a tenant shares, by tenant.
+    /// Control: home regions, by tenant.
     TenantHome = 31,
     /// Partition: the region it is in, one row.
     Regions = 32,
-    /// Partition: what batches are stamped with, by number.
+    /// Partition: the region sets that batches are stamped with, by number.
     Stamp = 33,
     /// Partition: logs of other regions, by log.
     Origin = 34,
     /// Partition: batches of other regions' logs, by the log's number and offset.
     OriginBatch = 35,
-    /// Partition: what was skipped of other regions' logs, by the log's number and offset.
+    /// Partition: skipped ranges of other regions' logs, by the log's number and offset.
     OriginSkip = 36,
-    /// Partition: what closed segments brought of other regions' logs, by Raft index and the log's number.
+    /// Partition: the part of each origin log in each closed segment, by Raft index and the log's number.
     SegmentOrigin = 37,
-    /// Partition: subscriptions that regions share, by id: the epoch in force.
+    /// Partition: the current epoch of each replicated subscription, by id.
     Sharing = 38,
-    /// Partition: what is acked of them in any region, by subscription, origin log and first offset.
+    /// Partition: acks of replicated subscriptions from all regions, by subscription, origin log and first offset.
     Acked = 39,
-    /// Control: subscriptions that regions share, by topic and name.
+    /// Control: replicated subscriptions, by topic and name.
     SharedSubscription = 41,
-    /// Control: shared subscriptions that were deleted, by the region and control index of their birth.
+    /// Control: deleted replicated subscriptions, by the region and control index of their birth.
     EndedSubscription = 42,
-    /// Control: regions that were given up, by region.
+    /// Control: lost regions, by region.
     LostRegion = 43,
-    /// Partition: its own logs but the first, by first offset.
+    /// Partition: its own origin logs after the first, by first offset.
     OwnLog = 44,
-    /// Control: how shared namespaces and topics stand with a home elsewhere, by tenant, namespace and topic.
-    Standing = 48,
-    /// Control: what namespaces say of messages in their topics, by tenant and namespace.
+    /// Control: the home status of shared namespaces and topics, by tenant, namespace and topic.
+    HomeStatus = 48,
+    /// Control: namespace policies, by tenant and namespace.
     NamespacePolicy = 51,
-    /// Control: how long subscriptions may be without consumers, by tenant and namespace.
+    /// Control: default idle timeouts of subscriptions, by tenant and namespace.
     NamespaceIdling = 52,
     /// Control: identities of shared topics and the age of shared settings, by tenant, namespace and topic.
     Revision = 60,
@@ -140,7 +140,7 @@ impl Table {
         Table::NamedProducer,
         Table::Request,
         Table::ControlLog,
-        Table::NodeDuty,
+        Table::NodeState,
         Table::Move,
         Table::TopicSubscription,
         Table::TopicDelivery,
@@ -161,26 +161,26 @@ impl Table {
         Table::EndedSubscription,
         Table::LostRegion,
         Table::OwnLog,
-        Table::Standing,
+        Table::HomeStatus,
         Table::NamespacePolicy,
         Table::NamespaceIdling,
         Table::Revision,
         Table::HomeLedger,
     ];
 
-    /// Whether a machine writes this table and never reads it, also not when it is made of its rows: leaders look rows up
-    /// in it, and there may be as many as there are messages.
+    /// Whether the state machine only writes this table and does not load it on restore. Leaders look rows up in it,
+    /// and it can have as many rows as there are messages.
     pub fn is_only_written(self) -> bool {
         matches!(self, Table::DelayedByTime | Table::DelayedByOffset)
     }
 
-    /// From the tag on disk.
+    /// Parses the stored tag.
     pub fn from_tag(tag: u8) -> Option<Table> {
         Table::ALL.into_iter().find(|t| *t as u8 == tag)
     }
 }
 
-/// A stored row, as a machine is restored from.
+/// A stored row of a state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
     /// Its table.
@@ -191,45 +191,45 @@ pub struct Row {
     pub value: Vec<u8>,
 }
 
-/// One small row for each stored batch: where it is, and what it is part of.
+/// The index row of a stored batch: its location in the Raft log, its size and its provenance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IndexRow {
     /// The Raft index of the entry that holds the batch.
     pub index: u64,
-    /// Which batch of that entry, from 0.
+    /// The batch's position within that entry, from 0.
     pub position: u32,
     /// Messages in it.
     pub count: u32,
     /// Stored bytes of the batch.
     pub bytes: u32,
-    /// When it was appended, by the leader's stamp.
+    /// The append time, by the leader's clock.
     pub stamp: UnixMs,
     /// The head of the hash chain after this batch.
     pub head: [u8; 32],
-    /// Where it is from, or may go.
+    /// The origin of the batch, or the regions that it may be replicated to.
     pub provenance: Provenance,
 }
 
-/// Where a batch is from, or may go.
+/// The origin of the batch, or the regions that it may be replicated to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Provenance {
     /// Published here, while the partition was not replicated.
     #[default]
     Unstamped,
-    /// Published here, under the stamp with this number.
+    /// Published here, under the region stamp with this number.
     Stamped(u32),
-    /// Of another region's log.
+    /// Ingested from another region's log.
     Origin {
         /// The log's number.
         number: u32,
-        /// The offset there of its first message.
+        /// The offset of its first message in the origin log.
         offset: Offset,
     },
 }
 
 impl Provenance {
-    /// Appends its bytes, big-endian as all of an index row: none where it is unstamped, else 1 and the stamp's
-    /// number, or 2, the log's number and the offset.
+    /// Appends the big-endian encoding: nothing if unstamped; 1 and the stamp number; or 2, the log number and the
+    /// offset.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Provenance::Unstamped => {}
@@ -245,7 +245,7 @@ impl Provenance {
         }
     }
 
-    /// Back from its bytes. `None`: these are none.
+    /// Decodes a provenance. Returns `None` if it is malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         match bytes {
             [] => Some(Provenance::Unstamped),
@@ -276,9 +276,9 @@ pub enum Effect {
     DeleteRange {
         /// Its table.
         table: Table,
-        /// The first key that may go.
+        /// The lower bound, inclusive.
         from: Vec<u8>,
-        /// The first key behind that stays.
+        /// The upper bound, exclusive.
         to: Vec<u8>,
     },
     /// Write an index row.
@@ -288,16 +288,16 @@ pub enum Effect {
         /// The row.
         row: IndexRow,
     },
-    /// A segment was closed at this entry: what holds here may become the start of the log.
+    /// A segment was closed at this entry, which can therefore become the start of the log.
     SegmentClosed {
         /// The entry.
-        at: At,
+        at: EntryId,
     },
-    /// The log now begins after `at`: index rows below `start` go, and entries through `at` may be purged.
+    /// The log now begins after `at`. Index rows below `start` are deleted, and entries through `at` may be purged.
     Trimmed {
-        /// The last entry that goes.
-        at: At,
-        /// The first offset that stays.
+        /// The last trimmed entry.
+        at: EntryId,
+        /// The first retained offset.
         start: Offset,
     },
 }

@@ -1,8 +1,8 @@
-//! The replicated state machine: pure and deterministic. `(state, command) -> reply and effects`.
+//! The replicated state machines of partitions and of the control group.
 //!
-//! It knows no clock, no randomness, no disk and no network: commands carry the leader's stamp and whatever
-//! randomness was drawn for them, and what should be written is returned as [`Effect`]s. Two replicas that
-//! apply the same commands hold the same rows, byte for byte.
+//! They are pure and deterministic: `(state, command) -> (reply, effects)`. They use no clock, randomness, disk or
+//! network. Commands carry the leader's timestamp and any random values, and writes are returned as [`Effect`]s. Two
+//! replicas that apply the same commands hold the same rows, byte for byte.
 #![forbid(unsafe_code)]
 
 #[macro_use]
@@ -20,7 +20,7 @@ mod wire;
 pub use command::{Command, CommandError};
 pub use control::{ControlMachine, ControlReply};
 pub use corrupt::CorruptState;
-pub use effect::{At, Effect, IndexRow, Provenance, Row, Table};
+pub use effect::{Effect, EntryId, IndexRow, Provenance, Row, Table};
 pub use partition::{PartitionMachine, PartitionReply};
 #[cfg(any(test, debug_assertions))]
 pub use planted::{Mutant, with_mutant};

@@ -1,6 +1,6 @@
-//! Faults planted on purpose, so that the tests can prove that they would see them.
+//! Mutants: faults planted on purpose, to show that the tests detect them.
 //!
-//! In a release build nothing of this is compiled: `planted!` is the constant `false`.
+//! A release build compiles none of this: `planted!` is the constant `false`.
 
 #[cfg(any(test, debug_assertions))]
 mod switch {
@@ -73,7 +73,7 @@ mod switch {
         LosesSecondAttempt,
         /// Subscriptions: a settlement passes the bounds.
         BoundsIgnored,
-        /// Subscriptions: a dead letter that arrived stays on its way.
+        /// Subscriptions: a stored dead letter stays in flight.
         MovesOneTooFew,
         /// Subscriptions: an empty outbox begins to count anew.
         MovedForgetsSequence,
@@ -81,9 +81,9 @@ mod switch {
         OldRulesWin,
         /// Subscriptions: a trim takes what a subscription waits for.
         TrimsUnsettled,
-        /// Subscriptions: a trim takes dead letters on their way.
+        /// Subscriptions: a trim removes dead letters in flight.
         TrimsDeadLetters,
-        /// Subscriptions: a bound of delayed messages from before a seek is believed.
+        /// Subscriptions: a scan of delayed messages from before a seek is trusted.
         BelievesOldBound,
         /// Subscriptions: a backlog that was dropped is not recorded.
         DropNotRecorded,
@@ -93,11 +93,11 @@ mod switch {
         DelaysForEver,
         /// Subscriptions: a trim waits for one that is not durable.
         FleetingHolds,
-        /// Subscriptions: a trim takes the entry in which a batch stands a second time, though somebody waits for it.
+        /// Subscriptions: a trim removes the entry of a relocated batch that is still needed.
         TrimsRelocated,
-        /// Subscriptions: what is gone already is said to stand further up.
+        /// Subscriptions: a batch that was already trimmed is relocated.
         RelocatesWhatIsGone,
-        /// Subscriptions: a leader that says what expired acks besides, without an owner.
+        /// Subscriptions: an `Expire` command also acks, without an owner.
         LeaderAcks,
         /// Origins: a sealed partition takes frames.
         SealIngests,
@@ -105,15 +105,15 @@ mod switch {
         LosesSkipRow,
         /// Origins: the coverage of a frame without batches is not written.
         LosesCoverageRow,
-        /// Origins: a log that diverged is let in again by a restart.
+        /// Origins: a restart reopens a log that diverged.
         LosesHalt,
-        /// Origins: what comes from elsewhere is remembered of its producer here.
+        /// Origins: ingested batches update the local producer state.
         IngestCountsForProducers,
         /// Origins: the index row of what came from elsewhere names the offset here.
         IndexNamesOwnOffset,
         /// Origins: rows of what a trim removed stay.
         TrimKeepsOriginRows,
-        /// Origins: a trim forgets that another history may have begun below.
+        /// Origins: a trim forgets an unverified skip.
         TrimForgetsUnverified,
         /// Origins: a stamp is forgotten while batches have it.
         ForgetsStampEarly,
@@ -143,11 +143,11 @@ mod switch {
         VersionIgnored,
         /// Control: a namespace with topics is deleted.
         DropsNamespaceInUse,
-        /// Control: a node with a new disk keeps its copy of the control group.
+        /// Control: a node with a new disk keeps its control replica id.
         WipedKeepsReplica,
-        /// Control: the copies on a disk that is gone stay as they are.
-        WipedKeepsCopies,
-        /// Control: a copy minted for a new disk counts as a founder.
+        /// Control: the replicas on a lost disk keep their ids.
+        WipedKeepsReplicas,
+        /// Control: a replica that is rebuilt on a new disk counts as a founder.
         ReplacedFounds,
         /// Control: a topic that is not being deleted is removed.
         FinishesLive,
@@ -157,31 +157,31 @@ mod switch {
         ControlStampGoesBack,
         /// Control: a trim of the log that came late trims again.
         TrimsLogTwice,
-        /// Control: a trim of the log leaves no segment for those behind.
+        /// Control: a trim of the log leaves no segment for lagging replicas.
         TrimsWholeLog,
-        /// Control: the life of a node that left is let in again.
+        /// Control: a decommissioned incarnation may rejoin.
         GoneLifeReturns,
-        /// Control: a node that is refused has left no longer.
+        /// Control: a refused node loses its `Gone` state.
         RefusedNodeBegins,
-        /// Control: more nodes leave than the copies can do without.
+        /// Control: more nodes leave than the replication factor allows.
         LeavesTooFew,
         /// Control: the last node that serves is drained.
         DrainsTheLast,
-        /// Control: a node is drained that has the last copy on a node that serves.
-        DrainsLastCopy,
-        /// Control: a node is forgotten while a copy on its way out is there.
-        ForgetsCopyOnItsWay,
-        /// Control: new copies go to drained nodes though others are enough.
+        /// Control: a partition's last serving node is drained.
+        DrainsLastReplica,
+        /// Control: a node is removed while it has a leaving replica.
+        ForgetsReplicaOnItsWay,
+        /// Control: new replicas go to draining nodes although enough others serve.
         PlacesOnDrained,
-        /// Control: more copies of a partition move at a time than may.
+        /// Control: more replicas of a partition move at once than the limit allows.
         MovesTooMany,
-        /// Control: a copy moves to where another copy of the partition is on its way out.
+        /// Control: a replica moves to a node that has a leaving replica of the partition.
         MovesBack,
-        /// Control: a copy on its way out is not written.
+        /// Control: the row of a leaving replica is not written.
         LosesMoveRow,
-        /// Control: a copy that moved in counts as a founder.
+        /// Control: a moved replica counts as a founder.
         MovedFounds,
-        /// Control: a move ends for a copy that is not on its way out.
+        /// Control: a move is finished for a replica that is not leaving.
         FinishesOtherMove,
         /// Control: the moves of a deleted topic stay on the disk.
         KeepsMoveOfDeleted,
@@ -197,7 +197,7 @@ mod switch {
         SubscriptionVersionIgnored,
         /// Control: dead letters go to another tenant's topic.
         LettersCrossTenants,
-        /// Control: a subscription may try a message not once.
+        /// Control: a subscription may have zero attempts.
         NoAttempts,
         /// Control: a retry topic that hands nothing on.
         RetriesNowhere,
@@ -205,7 +205,7 @@ mod switch {
         OneSubscriptionTooMany,
         /// Control: the row of a deleted topic's delivery stays.
         KeepsDeliveryOfDeleted,
-        /// Control: messages of a topic live for no time at all.
+        /// Control: a topic may have a TTL of zero.
         TtlOfNothing,
         /// Control: the cluster's region gets another name.
         RegionRenamed,
@@ -217,7 +217,7 @@ mod switch {
         OneLinkTooMany,
         /// Control: a link leads to the own region.
         LinksToItself,
-        /// Control: a link ships from elsewhere later on.
+        /// Control: a link's start position can be changed.
         ShipsFromElsewhere,
         /// Control: a link is removed that a namespace needs.
         CutsNamespaceOff,
@@ -231,25 +231,25 @@ mod switch {
         RegionOutOfReach,
         /// Control: a namespace leaves out a region on the way.
         SetOmitsHop,
-        /// Control: a table of routes comes with an epoch that was.
+        /// Control: a route table may reuse an epoch.
         RouteEpochStays,
-        /// Control: a table of routes leaves a namespace behind.
+        /// Control: a route table may cut off a namespace.
         RoutesStrand,
-        /// Control: what a namespace says of delivery wins over its topics' own word.
+        /// Control: a namespace's delivery settings override a topic's own.
         NamespaceOverrules,
         /// Control: a namespace's policy is changed whatever version was expected.
         PolicyVersionIgnored,
-        /// Control: what a deleted namespace said of messages stays.
+        /// Control: the policy of a deleted namespace stays.
         KeepsPolicyOfDeleted,
         /// Homes: an old version replaces a newer one.
         HomeBelievesOld,
-        /// Homes: whoever has a link speaks for every home.
+        /// Homes: metadata is accepted from any linked region.
         HomeBelievesAnyone,
-        /// Homes: whoever handed over goes on changing.
+        /// Homes: a home accepts changes after it has handed over.
         HomeChangesAfterHandover,
         /// Homes: a change keeps the version.
         HomeVersionStays,
-        /// Homes: a region passes on what it has not all of.
+        /// Homes: a region forwards metadata that it applied only in part.
         HomeTellsHalf,
         /// Homes: a relay passes its own topics on as the home's.
         HomeTellsStrays,
@@ -261,11 +261,11 @@ mod switch {
         HomeTakesOldOffers,
         /// Homes: a home lets messages go where they were forbidden here.
         HomeWidensResidency,
-        /// Control: a shared subscription that was deleted comes back from another region.
+        /// Control: another region recreates a deleted replicated subscription.
         EndedComesBack,
         /// Sharing: consumers of a region that is not the active one settle messages.
         PassiveSettles,
-        /// Sharing: acks are told of that were refused.
+        /// Sharing: refused acks are sent to other regions.
         TellsRefusedAcks,
         /// Sharing: a range of acks is not written now and then.
         LosesAckedRow,
@@ -273,7 +273,7 @@ mod switch {
         SeekKeepsAcks,
         /// Sharing: a higher epoch is adopted, and what was settled here before stays so.
         AdoptsWithoutMoving,
-        /// Sharing: an ack of messages from elsewhere is told by the offsets here.
+        /// Sharing: acks of ingested messages are sent with local offsets.
         TellsOwnOffsets,
     }
 
@@ -331,7 +331,7 @@ mod switch {
             Mutant::LeaderAcks,
         ];
 
-        /// Every fault in what a partition knows of other regions.
+        /// Every fault in a partition's geo-replication state.
         pub const ORIGINS: [Mutant; 13] = [
             Mutant::SealIngests,
             Mutant::LosesSkipRow,
@@ -348,7 +348,7 @@ mod switch {
             Mutant::StampNotNarrowed,
         ];
 
-        /// Every fault in what regions tell each other of tenants.
+        /// Every fault in the replication of tenant metadata.
         pub const HOMES: [Mutant; 10] = [
             Mutant::HomeBelievesOld,
             Mutant::HomeBelievesAnyone,
@@ -362,7 +362,7 @@ mod switch {
             Mutant::HomeWidensResidency,
         ];
 
-        /// Every fault in what a partition knows of subscriptions that regions share.
+        /// Every fault in a partition's replicated subscriptions.
         pub const SHARING: [Mutant; 6] = [
             Mutant::PassiveSettles,
             Mutant::TellsRefusedAcks,
@@ -384,7 +384,7 @@ mod switch {
             Mutant::VersionIgnored,
             Mutant::DropsNamespaceInUse,
             Mutant::WipedKeepsReplica,
-            Mutant::WipedKeepsCopies,
+            Mutant::WipedKeepsReplicas,
             Mutant::ReplacedFounds,
             Mutant::FinishesLive,
             Mutant::LosesTopicRow,
@@ -395,8 +395,8 @@ mod switch {
             Mutant::RefusedNodeBegins,
             Mutant::LeavesTooFew,
             Mutant::DrainsTheLast,
-            Mutant::DrainsLastCopy,
-            Mutant::ForgetsCopyOnItsWay,
+            Mutant::DrainsLastReplica,
+            Mutant::ForgetsReplicaOnItsWay,
             Mutant::PlacesOnDrained,
             Mutant::MovesTooMany,
             Mutant::MovesBack,

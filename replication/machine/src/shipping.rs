@@ -1,7 +1,7 @@
-//! What a shipper of this partition reads: pieces of its own log, and of logs that it relays.
+//! Builds the input of a geo-replication sender from a partition's own logs and the logs that it relays.
 //!
-//! Pure: whoever reads disks brings rows and entries, and gets the pieces that `geo/protocol`'s shipper asks for. Rows
-//! that do not follow each other are damage, and never shipped.
+//! These functions are pure: the caller reads the rows and entries, and gets the pieces that the sender in
+//! `geo/protocol` asked for. Rows that are not contiguous are corrupt and are never sent.
 
 use std::iter::Peekable;
 
@@ -15,43 +15,44 @@ use meridian_model::{Head, Offset, OffsetRange, Stamp, UnixMs};
 use crate::partition::{OriginBatch, OriginSkip, OriginView, OwnLog};
 use crate::{IndexRow, PartitionMachine, Provenance};
 
-/// What a shipper asked for, and what holds for all of the answer.
+/// The parameters of a sender's read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Asked {
-    /// To be given back.
+pub struct ShipRequest {
+    /// The sender's session, which is returned with the result.
     pub session: u64,
-    /// From where.
+    /// The first offset to read.
     pub from: Offset,
-    /// Batches that expired before are skipped: a clock that may destroy. `None` while there is none.
+    /// Batches that expired before this time are skipped. `None` while there is no clock that is safe for discarding
+    /// data.
     pub expired_before: Option<UnixMs>,
 }
 
-/// Why rows make no reading: what is stored is damaged, or was read while it changed.
+/// Why the rows cannot be sent: they are corrupt, or changed while they were read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShippingError {
     /// A row does not begin where the one before it ends.
-    #[error("the rows do not go on at {at}")]
+    #[error("the index rows have a gap at offset {at}")]
     Gap {
-        /// Where one should begin.
+        /// The offset at which a row should begin.
         at: Offset,
     },
     /// The row names a stamp that the partition does not know.
-    #[error("the batch at {at} has stamp {number}, which is not known")]
+    #[error("the batch at offset {at} refers to unknown region stamp {number}")]
     Stamp {
-        /// Its first offset.
+        /// The batch's first offset.
         at: Offset,
-        /// The stamp.
+        /// The stamp's number.
         number: u32,
     },
-    /// The bytes of a batch that is to be shipped are missing, or are not those that the row tells of.
-    #[error("the batch at {at} is missing, or another one")]
+    /// A batch's bytes are missing or do not match its row.
+    #[error("the batch at offset {at} is missing or does not match its index row")]
     Batch {
-        /// Its first offset.
+        /// The batch's first offset.
         at: Offset,
     },
 }
 
-/// A batch of the own log. The bytes of those from elsewhere need not be read: see [`is_own`].
+/// A batch of the local log. The bytes of ingested batches need not be read: see [`is_own`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnBatch {
     /// Its first offset.
@@ -62,16 +63,16 @@ pub struct OwnBatch {
     pub bytes: Option<Bytes>,
 }
 
-/// Whether a batch was published here, and travels as a part of the own log.
+/// Whether a batch was published here, and so is sent as part of the partition's own log.
 pub fn is_own(provenance: Provenance) -> bool {
     !matches!(provenance, Provenance::Origin { .. }) || planted!(ShipsElsewhereAsOwn)
 }
 
-/// The head of an own log at an offset: `previous` is the batch before it. `None`: it is no longer kept, or no batch
-/// ends there.
+/// The hash chain head of an own log at `at`, given the `previous` batch. `None` if it was trimmed or no batch ends
+/// there.
 pub fn own_head(own: &OwnLog, at: Offset, previous: Option<(Offset, &IndexRow)>) -> Option<Head> {
     match at {
-        // What was before it changes no head.
+        // Earlier logs do not affect this log's head.
         _ if at <= own.base => return Some(Head::initial(own.log)),
         _ if at == own.start => return Some(own.start_head),
         _ if at == own.end => return Some(own.head),
@@ -81,14 +82,15 @@ pub fn own_head(own: &OwnLog, at: Offset, previous: Option<(Offset, &IndexRow)>)
     Some(Head(row.head))
 }
 
-/// An own log from where it was asked on. `batches` are those that hold or follow [`Asked::from`], or the log's start
-/// where that is later, one after another, at least one unless there is none; `before` is [`own_head`].
+/// Reads an own log from the requested offset. `batches` must be contiguous, start with the batch that holds or follows
+/// [`ShipRequest::from`] (or the log's start, if later), and be empty only if no such batch exists. `before` is the
+/// result of [`own_head`].
 ///
-/// Batches without a stamp are older than the first `SetRegions`: `unstamped` is what they are taken for.
+/// Batches from before the first `SetRegions` have no stamp, and get `unstamped`.
 pub fn read_own(
     machine: &PartitionMachine,
     own: &OwnLog,
-    asked: Asked,
+    asked: ShipRequest,
     before: Option<Head>,
     batches: impl IntoIterator<Item = OwnBatch>,
     unstamped: &Stamp,
@@ -99,7 +101,7 @@ pub fn read_own(
     let mut at = asked.from.max(own.start);
     for OwnBatch { base, row, bytes } in batches {
         let range = OffsetRange::new(base, base.plus(u64::from(row.count)));
-        // The first one may hold the offset in its middle: no frame begins there, and the shipper says so.
+        // The offset may lie inside the first batch. No frame begins there, which the sender reports.
         if base != at && (!range.contains(at) || at != asked.from) {
             return Err(ShippingError::Gap { at });
         }
@@ -126,17 +128,17 @@ pub fn read_own(
     Ok(reading(asked, before, pieces))
 }
 
-/// A row of a foreign log.
+/// A row of an origin log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OriginRow {
-    /// A batch, which is here.
+    /// A stored batch.
     Batch(OriginBatch),
-    /// Offsets of which nothing is here.
+    /// A range whose messages are not stored here.
     Skip(Skip),
 }
 
 impl OriginRow {
-    /// The log's offsets that it accounts for.
+    /// The origin offsets that the row accounts for.
     pub fn range(&self) -> OffsetRange {
         match self {
             OriginRow::Batch(batch) => batch.range(),
@@ -144,7 +146,7 @@ impl OriginRow {
         }
     }
 
-    /// The log's head after it.
+    /// The origin log's hash chain head after the row.
     pub fn after(&self) -> Head {
         match self {
             OriginRow::Batch(batch) => batch.after,
@@ -153,7 +155,7 @@ impl OriginRow {
     }
 }
 
-/// Batches and skips of a foreign log, each in order, as one sequence.
+/// Merges the ordered batches and skips of an origin log into one ordered sequence.
 pub fn merge(
     batches: impl IntoIterator<Item = OriginBatch>,
     skips: impl IntoIterator<Item = OriginSkip>,
@@ -177,7 +179,7 @@ fn next_of(
     }
 }
 
-/// The head of a foreign log at an offset: `previous` is the row before it. `None`: it is no longer kept, or no row ends
+/// The hash chain head of an origin log at `at`, given the `previous` row. `None` if it was trimmed or no row ends
 /// there.
 pub fn origin_head(origin: &OriginView<'_>, at: Offset, previous: Option<OriginRow>) -> Option<Head> {
     match at {
@@ -189,12 +191,13 @@ pub fn origin_head(origin: &OriginView<'_>, at: Offset, previous: Option<OriginR
     previous.filter(|row| row.range().to == at).map(|row| row.after())
 }
 
-/// A foreign log, to be shipped on, from where it was asked on. `rows` are those that hold or follow [`Asked::from`], or
-/// the log's start here where that is later, one after another, at least one unless there is none, and `shipped` the
-/// batches among them, as their entries hold them ([`crate::command::ingested`]); `before` is [`origin_head`].
+/// Reads a relayed origin log from the requested offset. `rows` must be contiguous, start with the row that holds or
+/// follows [`ShipRequest::from`] (or the log's local start, if later), and be empty only if no such row exists.
+/// `shipped` holds their batches, as [`crate::command::ingested`] returns them. `before` is the result of
+/// [`origin_head`].
 pub fn read_relayed(
     origin: &OriginView<'_>,
-    asked: Asked,
+    asked: ShipRequest,
     before: Option<Head>,
     rows: impl IntoIterator<Item = OriginRow>,
     shipped: impl IntoIterator<Item = Shipped>,
@@ -228,21 +231,21 @@ pub fn read_relayed(
     Ok(reading(asked, before, pieces))
 }
 
-/// What lies below the first offset of a log belongs to the one before it, which is shipped as such.
+/// Offsets below a log's base belong to the previous log, which is sent separately.
 fn earlier(from: Offset, own: &OwnLog) -> Option<Piece> {
     let (range, after) = (OffsetRange { from, to: own.base }, Head::initial(own.log));
     let skip = Skip { range, reason: SkipReason::BeforeLink, after, verified: true };
     (from < own.base).then_some(Piece::Hole(skip))
 }
 
-/// What lies below the start was trimmed: a loss for whoever had not got it, and the only reason that is one.
+/// Offsets below the start were trimmed. This is the only kind of skip that is a loss for the receiver.
 fn trimmed(from: Offset, start: Offset, after: Head, unverified_to: Offset) -> Option<Piece> {
     let verified = from >= unverified_to;
     let skip = Skip { range: OffsetRange { from, to: start }, reason: SkipReason::Trimmed, after, verified };
     (from < start).then_some(Piece::Hole(skip))
 }
 
-fn reading(asked: Asked, before: Option<Head>, pieces: Vec<Piece>) -> Reading {
-    let Asked { session, from, expired_before } = asked;
+fn reading(asked: ShipRequest, before: Option<Head>, pieces: Vec<Piece>) -> Reading {
+    let ShipRequest { session, from, expired_before } = asked;
     Reading { session, from, before, pieces, expired_before }
 }

@@ -1,6 +1,6 @@
-//! Little-endian reading that checks every length, for rows and commands encoded by hand.
+//! A bounds-checked little-endian reader for rows and commands with a manual encoding.
 
-/// The bytes ended before the field did, or went on after the last one.
+/// The input ended inside a field, or has trailing bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OutOfBytes;
 
@@ -32,7 +32,7 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// Whatever takes its bytes off the front.
+    /// Reads a value with a decoder that advances the slice.
     pub(crate) fn take<T>(&mut self, read: impl FnOnce(&mut &'a [u8]) -> Option<T>) -> Result<T, OutOfBytes> {
         read(&mut self.rest).ok_or(OutOfBytes)
     }
@@ -59,7 +59,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A count, then so many items of at least `least` bytes each. Nothing is set aside that the bytes could not fill.
+    /// Reads a count, then that many items of at least `least` bytes each. A count that the input cannot hold is
+    /// rejected before anything is allocated.
     pub(crate) fn list<T>(
         &mut self,
         least: usize,
@@ -72,24 +73,24 @@ impl<'a> Reader<'a> {
         (0..count).map(|_| read(self)).collect()
     }
 
-    /// That nothing is left.
+    /// Checks that no input remains.
     pub(crate) fn end(self) -> Result<(), OutOfBytes> {
         if self.rest.is_empty() { Ok(()) } else { Err(OutOfBytes) }
     }
 }
 
-/// What [`Reader::option_u64`] reads: 9 bytes.
+/// Writes the 9 bytes that [`Reader::option_u64`] reads.
 pub(crate) fn put_option_u64(out: &mut Vec<u8>, value: Option<u64>) {
     out.push(u8::from(value.is_some()));
     out.extend_from_slice(&value.unwrap_or(0).to_le_bytes());
 }
 
-/// What [`Reader::flag`] reads.
+/// Writes the byte that [`Reader::flag`] reads.
 pub(crate) fn put_flag(out: &mut Vec<u8>, flag: bool) {
     out.push(u8::from(flag));
 }
 
-/// What [`Reader::list`] reads.
+/// Writes the list that [`Reader::list`] reads.
 pub(crate) fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
     out.extend_from_slice(&(items.len() as u32).to_le_bytes());
     items.iter().for_each(|item| put(out, item));

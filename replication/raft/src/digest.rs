@@ -1,5 +1,6 @@
-//! Digests of a group's tables, taken at the same log indexes on every replica. Hash chains show where logs differ;
-//! these show where machines made different tables of the same log.
+//! Digests of a group's tables, taken at the same log indexes on every replica.
+//!
+//! Hash chains show where logs differ; digests show where state machines computed different tables from the same log.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,13 +16,13 @@ use crate::snapshot::boundary_of;
 
 /// Digests that a replica remembers.
 const REMEMBERED: usize = 8;
-/// One segment's end in so many is a place to compare at.
+/// A digest is taken at the end of one in this many segments.
 const SAMPLED: u64 = 8;
 /// Rows and bytes of one read.
 const READ_ROWS: usize = 4_096;
 const READ_BYTES: usize = 1024 * 1024;
 
-/// What the tables of a group were after an entry.
+/// The digest of a group's tables after one entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateDigest {
     /// The Raft index of the entry.
@@ -30,7 +31,7 @@ pub struct StateDigest {
     pub digest: [u8; 32],
 }
 
-/// Whether replicas compare their tables after the entry that closed a segment: the same answer on each of them.
+/// Whether a digest is taken after the entry that closed a segment. Every replica decides the same.
 pub(crate) fn is_due(closed_at: u64) -> bool {
     (closed_at.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32).is_multiple_of(SAMPLED)
 }
@@ -44,8 +45,8 @@ pub(crate) async fn of(
 ) -> Result<Option<StateDigest>, io::Error> {
     let frozen = Arc::clone(&view);
     let facts = disk.read(move |_| {
-        let applied = frozen.get(Family::Meta, &meta::encode(group, meta::Fact::Applied))?;
-        Ok((applied, frozen.get(Family::Meta, &meta::encode(group, meta::Fact::TablesAt))?))
+        let applied = frozen.get(Family::Meta, &meta::encode(group, meta::MetaKey::Applied))?;
+        Ok((applied, frozen.get(Family::Meta, &meta::encode(group, meta::MetaKey::TablesAt))?))
     });
     let (applied, tables_at) = facts.await?;
     let (Some((at, _)), None) = (boundary_of(applied)?, tables_at) else { return Ok(None) };
@@ -56,7 +57,7 @@ pub(crate) async fn of(
         let rows = disk.read(move |_| view.scan(Family::State, &part, READ_ROWS, READ_BYTES)).await?;
         let Some((last, _)) = rows.last() else { break };
         range.from = [&last[..], &[0]].concat();
-        // Memberships at boundaries are this room's own; which of them a replica has depends on its past.
+        // Boundary memberships belong to this crate, and which of them a replica has depends on its history.
         for (key, value) in rows.iter().filter(|(key, _)| key[8] != Table::BoundaryMembership as u8) {
             for part in [&key[8..], &value[..]] {
                 hasher.update(&(part.len() as u64).to_be_bytes()).update(part);

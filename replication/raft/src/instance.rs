@@ -1,5 +1,7 @@
-//! The openraft instance that a replica runs on. Another one may take its place while nobody speaks with it: whoever
-//! wants to meanwhile waits for the new one, and readers of its metrics see the last ones of the old one.
+//! The replaceable openraft instance of a replica.
+//!
+//! It is replaced only while nobody uses it. Callers that arrive meanwhile wait for the new instance, and readers of
+//! the metrics see the last values of the old one.
 
 use std::sync::Arc;
 
@@ -11,7 +13,7 @@ use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::types::{Raft, TypeConfig};
 
-/// Where openraft says how it stands.
+/// A receiver of openraft's metrics.
 pub(crate) type Metrics = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 
 /// The instance of a replica. Clones share it.
@@ -20,8 +22,8 @@ pub(crate) struct Instance(Arc<Shared>);
 
 struct Shared {
     running: parking_lot::RwLock<Running>,
-    /// Held by all who speak with the instance, or by the one who replaces it.
-    spoken_with: RwLock<()>,
+    /// Read-locked by users of the instance, and write-locked during its replacement.
+    in_use: RwLock<()>,
 }
 
 struct Running {
@@ -37,7 +39,7 @@ impl Running {
     }
 }
 
-/// An instance that stays as long as this is held.
+/// An instance that cannot be replaced while this is held.
 pub(crate) struct InUse<'a> {
     raft: Raft,
     _stays: RwLockReadGuard<'a, ()>,
@@ -52,25 +54,25 @@ impl std::ops::Deref for InUse<'_> {
 }
 
 impl Instance {
-    /// Of a log that ends at `opened_at` now.
+    /// Wraps an instance whose log currently ends at index `opened_at`.
     pub(crate) fn new(raft: Raft, opened_at: u64) -> Self {
         let running = parking_lot::RwLock::new(Running::new(raft, opened_at));
-        Self(Arc::new(Shared { running, spoken_with: RwLock::default() }))
+        Self(Arc::new(Shared { running, in_use: RwLock::default() }))
     }
 
-    /// The instance, to speak with. Waits while it is being replaced. Cancel safe.
+    /// The instance. Waits while it is being replaced. Cancel safe.
     pub(crate) async fn get(&self) -> InUse<'_> {
-        let stays = self.0.spoken_with.read().await;
+        let stays = self.0.in_use.read().await;
         InUse { raft: self.0.running.read().raft.clone(), _stays: stays }
     }
 
-    /// The same, unless it is being replaced.
+    /// The instance, or `None` while it is being replaced.
     pub(crate) fn try_get(&self) -> Option<InUse<'_>> {
-        let stays = self.0.spoken_with.try_read().ok()?;
+        let stays = self.0.in_use.try_read().ok()?;
         Some(InUse { raft: self.0.running.read().raft.clone(), _stays: stays })
     }
 
-    /// How it stands. The receiver ends with the instance.
+    /// The instance's metrics. The channel closes when the instance ends.
     pub(crate) fn metrics(&self) -> Metrics {
         self.0.running.read().metrics.clone()
     }
@@ -82,21 +84,21 @@ impl Instance {
         last.saturating_sub(running.opened_at)
     }
 
-    /// To replace it. `None` while somebody speaks with it.
+    /// Begins a replacement. `None` while the instance is in use.
     pub(crate) fn try_replace(&self) -> Option<Replacing<'_>> {
-        let _alone = self.0.spoken_with.try_write().ok()?;
+        let _exclusive = self.0.in_use.try_write().ok()?;
         let raft = self.0.running.read().raft.clone();
-        Some(Replacing { shared: &self.0, raft, last_metrics: None, _alone })
+        Some(Replacing { shared: &self.0, raft, last_metrics: None, _exclusive })
     }
 }
 
-/// An instance that is being replaced. Dropped halfway it leaves the old one, and lets everybody see whether that stopped.
+/// A replacement in progress. Dropping it early leaves the old instance, whose metrics then show whether it stopped.
 pub(crate) struct Replacing<'a> {
     shared: &'a Shared,
     raft: Raft,
-    /// Once it has stopped: what is seen of it. The receivers see an end when this is over.
+    /// Serves the last metrics once the old instance has stopped. The channel closes when the replacement ends.
     last_metrics: Option<WatchSenderOf<TypeConfig, RaftMetrics<TypeConfig>>>,
-    _alone: RwLockWriteGuard<'a, ()>,
+    _exclusive: RwLockWriteGuard<'a, ()>,
 }
 
 impl Replacing<'_> {
@@ -114,7 +116,7 @@ impl Replacing<'_> {
         self.raft.shutdown().await.map_err(std::io::Error::other)
     }
 
-    /// Puts the new one in its place.
+    /// Installs the new instance.
     pub(crate) fn put(mut self, raft: Raft, opened_at: u64) {
         *self.shared.running.write() = Running::new(raft, opened_at);
         self.last_metrics = None;

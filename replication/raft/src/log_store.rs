@@ -21,9 +21,9 @@ use parking_lot::Mutex;
 use crate::types::{Entry, LogId, Payload, TypeConfig, Vote, log_id, term_of};
 use crate::wire;
 
-/// Bytes of durable entries that one group keeps in memory whatever the others do.
+/// Bytes of durable entries that one group keeps in memory regardless of the shared budget.
 const TAIL_BYTES_MIN: usize = 64 * 1024;
-/// Bytes of durable entries that one group keeps in memory at the most.
+/// The most bytes of durable entries that one group keeps in memory.
 const TAIL_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of one read from disk.
 const READ_BYTES: usize = 4 * 1024 * 1024;
@@ -36,7 +36,7 @@ pub struct TailBudget {
 }
 
 impl TailBudget {
-    /// A budget of so many bytes.
+    /// A budget of `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Arc<Self> {
         Arc::new(Self { used_bytes: AtomicUsize::new(0), bytes_max })
     }
@@ -45,7 +45,7 @@ impl TailBudget {
         self.used_bytes.load(Ordering::Relaxed) > self.bytes_max
     }
 
-    /// The last quarter is for entries that are not applied yet: those are certain to be read.
+    /// Whether only the last quarter is left. It is reserved for unapplied entries, which are certain to be read.
     fn is_tight(&self) -> bool {
         self.used_bytes.load(Ordering::Relaxed) > self.bytes_max / 4 * 3
     }
@@ -55,7 +55,7 @@ impl TailBudget {
 struct Tail {
     vote: Option<Vote>,
     purged: Option<LogId>,
-    /// The first entry there is, if any.
+    /// The index of the first entry, if any.
     first: Option<u64>,
     last: Option<LogId>,
     entries: VecDeque<Entry>,
@@ -96,8 +96,8 @@ impl LogStore {
         budget: Arc<TailBudget>,
     ) -> Result<Self, io::Error> {
         let engine = disk.engine();
-        let vote = engine.get(Family::Meta, &meta::encode(group, meta::Fact::Vote))?;
-        let purged = engine.get(Family::Meta, &meta::encode(group, meta::Fact::Purged))?;
+        let vote = engine.get(Family::Meta, &meta::encode(group, meta::MetaKey::Vote))?;
+        let purged = engine.get(Family::Meta, &meta::encode(group, meta::MetaKey::Purged))?;
         let purged = match purged {
             Some(bytes) => Some(decode_position(&bytes)?),
             None => None,
@@ -139,7 +139,7 @@ impl LogStore {
         Ok(found)
     }
 
-    /// From memory, or the index at which memory begins.
+    /// Reads from memory. `Err` holds the index at which the entries in memory begin.
     fn read_tail(&self, from: u64, to: u64, bytes: usize) -> Result<Vec<Entry>, u64> {
         let tail = self.0.tail.lock();
         let Some(first) = tail.entries.front().map(|entry| entry.log_id.index) else {
@@ -158,7 +158,7 @@ impl LogStore {
         Ok(entries.take_while(within).cloned().collect())
     }
 
-    /// The same from the disk, whatever is in memory. They must have been written.
+    /// Like `read`, but always from disk. The entries must have been written.
     pub(crate) async fn read_disk(&self, from: u64, to: u64, bytes: usize) -> Result<Vec<Entry>, io::Error> {
         let read = self.read_stored(from, to, bytes).await;
         read.inspect_err(|error| self.0.disk.report_if_damage(self.0.group, error))
@@ -195,14 +195,14 @@ impl LogStore {
         self.evict(&mut tail);
     }
 
-    /// The entries through `index` are applied: they are the first to leave memory.
+    /// Records that the entries through `index` are applied, which makes them the first to be evicted.
     pub(crate) fn applied(&self, index: u64) {
         let mut tail = self.0.tail.lock();
         tail.applied_next = index + 1;
         self.evict(&mut tail);
     }
 
-    /// What is on disk may leave memory, oldest first.
+    /// Evicts durable entries from memory, oldest first, while the tail is over its limits.
     fn evict(&self, tail: &mut Tail) {
         while let Some(index) = tail.entries.front().map(|entry| entry.log_id.index) {
             let is_too_much = match index < tail.applied_next {
@@ -231,7 +231,7 @@ impl LogStore {
         }
     }
 
-    /// The index of the last entry, 0 where there never was one.
+    /// The index of the last entry, or 0 if there never was one.
     pub(crate) fn last_index(&self) -> u64 {
         self.0.tail.lock().last.map_or(0, |id| id.index)
     }
@@ -242,8 +242,8 @@ impl LogStore {
         self.0.tail.lock().purged
     }
 
-    /// Stores an entry at or below the purge point `purged`, for readers only. Returns `false`, and stores nothing, if the
-    /// purge point has moved or the replica has stopped.
+    /// Stores an entry at or below the purge point `purged`, for readers only. Returns `false`, and stores nothing,
+    /// if the purge point has moved or the replica has stopped.
     pub(crate) async fn restore(&self, entry: &Entry, purged: LogId) -> Result<bool, io::Error> {
         let closed = self.0.closed.lock().await;
         if *closed || self.0.tail.lock().purged != Some(purged) {
@@ -269,12 +269,12 @@ impl LogStore {
         tail.entries.shrink_to_fit();
     }
 
-    /// Nothing here is about the rows that the writer holds back. Only a purge relies on some.
+    /// Writes ahead of the state rows that the writer holds back. Only a purge depends on those, and releases them.
     async fn write(&self, set: WriteSet) -> Result<(), io::Error> {
         Ok(self.0.writer.write(set, Durability::Ahead).await?)
     }
 
-    /// Lets the writer write what it holds back of this group.
+    /// Makes the writer write the rows of this group that it holds back.
     pub(crate) fn release_rows(&self) {
         self.0.writer.release(self.0.group);
     }
@@ -291,7 +291,8 @@ fn decode_entry(value: bytes::Bytes) -> Result<Entry, io::Error> {
     Ok(wire::entry_of_stored(stored)?)
 }
 
-/// From `first` to `last`, both of which are in the log. Terms never fall, so each one's end is found by halves.
+/// The last entry of each term from `first` to `last`, both of which are in the log. Terms never decrease, so a
+/// binary search finds each end.
 fn last_of_each_leader(
     engine: &dyn Engine,
     group: GroupId,
@@ -369,8 +370,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         }
     }
 
-    /// The last entry of each leader, in one visit to the disk: a start asks for it in every group, when all that was
-    /// written is on disk.
+    /// The last entry of each leader, in one disk task. Every group calls this at startup, when all its entries are
+    /// on disk.
     async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> Result<Vec<LogId>, io::Error> {
         let (first, last) = range.into_inner();
         let group = self.0.group;
@@ -418,7 +419,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let mut set = WriteSet::default();
-        set.put(Family::Meta, meta::encode(self.0.group, meta::Fact::Vote), wire::encode_vote(vote));
+        set.put(Family::Meta, meta::encode(self.0.group, meta::MetaKey::Vote), wire::encode_vote(vote));
         self.write(set).await?;
         self.0.tail.lock().vote = Some(*vote);
         Ok(())
@@ -469,7 +470,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             tail.last = tail.last.min(keep.max(tail.purged));
             tail.first = tail.first.filter(|first| *first < next);
         }
-        // Awaited: when this returns no earlier append can still call back for what was cut off.
+        // Awaited, so that no earlier append can still call back for a truncated entry after this returns.
         self.write(set).await?;
         let mut tail = self.0.tail.lock();
         tail.durable_next = tail.durable_next.min(next);
@@ -481,7 +482,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let group = self.0.group;
         let mut set = WriteSet::default();
         let position = meta::encode_position(term_of(&upto), upto.index);
-        set.put(Family::Meta, meta::encode(group, meta::Fact::Purged), position);
+        set.put(Family::Meta, meta::encode(group, meta::MetaKey::Purged), position);
         let gone = keys::log::range(group, 0, upto.index + 1);
         set.delete_range(Family::Log, gone.clone());
         {
@@ -495,7 +496,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 self.forget_front(&mut tail);
             }
         }
-        // What these entries have made can't be made again without them.
+        // The state rows of these entries cannot be recomputed once the entries are gone.
         self.release_rows();
         self.write(set).await?;
         // Only after the purge itself is durable.

@@ -1,8 +1,8 @@
 //! The state machine of one group, on the shared engine.
 //!
-//! Applying changes memory and hands the effects to the writer, with the applied position, as one atomic write behind the
-//! log's own writes. It never waits for the disk, and the writer holds rows back that may change again at once: what is
-//! lost in a crash is applied again from the log.
+//! Applying an entry changes memory and hands the effects and the applied position to the writer, as one atomic write
+//! after the log's own writes. It never waits for the disk, and the writer holds back rows that may soon change again.
+//! Whatever a crash loses is applied again from the log.
 
 use std::io;
 use std::sync::Arc;
@@ -29,8 +29,8 @@ use crate::wire;
 /// Bytes of effects that are queued as one write.
 const WRITE_BYTES: usize = 512 * 1024;
 
-/// The machine of one replica, its durable image, and its readers' view. A clone is for the openraft instance that comes
-/// after this one's: both change the same view, so only one may apply.
+/// One replica's state machine, its stored rows, and its readers' view. A clone is meant for the next openraft
+/// instance: both change the same view, so only one may apply entries.
 #[derive(Clone)]
 pub struct MachineStore {
     group: GroupId,
@@ -45,11 +45,11 @@ pub struct MachineStore {
     boundaries: Boundaries,
     trimmed: watch::Sender<u64>,
     snapshot_untrimmed: bool,
-    /// The entry just applied is one after which replicas compare their tables.
+    /// A digest of the tables is due after the entry just applied.
     digest_due: bool,
 }
 
-/// The membership in force. Every write says it, so it is kept as stored as well.
+/// The current membership. Every write includes it, so its encoding is cached.
 #[derive(Clone)]
 struct Membership {
     stored: StoredMembership,
@@ -71,14 +71,14 @@ impl MachineStore {
         disk: Disk,
         log: LogStore,
     ) -> Result<Self, io::Error> {
-        // A replica that was here before may have left rows with the writer.
+        // An earlier replica of this group may have left rows with the writer.
         writer.write(WriteSet::default(), Durability::Ordered).await?;
         let fact = |fact| meta::encode(group, fact);
-        let key = fact(meta::Fact::Installing);
+        let key = fact(meta::MetaKey::Installing);
         if let Some(bytes) = disk.read(move |engine| engine.get(Family::Meta, &key)).await? {
             Installing::decode(bytes)?.run(group, &writer, &disk).await?;
         }
-        let keys = [fact(meta::Fact::Applied), fact(meta::Fact::TablesAt)];
+        let keys = [fact(meta::MetaKey::Applied), fact(meta::MetaKey::TablesAt)];
         let facts = disk.read(move |engine| {
             Ok((engine.get(Family::Meta, &keys[0])?, engine.get(Family::Meta, &keys[1])?))
         });
@@ -94,7 +94,7 @@ impl MachineStore {
         let (machine, boundaries) =
             disk.read(move |engine| Ok(tables::read(engine, group, history))).await??;
         let view = Arc::new(GroupView::new(group, disk.clone(), log, machine, tables_at.is_some()));
-        let key = fact(meta::Fact::Boundary);
+        let key = fact(meta::MetaKey::Boundary);
         if let Some((at, _)) = boundary_of(disk.read(move |engine| engine.get(Family::Meta, &key)).await?)? {
             view.find_gap(at.index);
         }
@@ -116,8 +116,8 @@ impl MachineStore {
         })
     }
 
-    /// Also answers with a snapshot where nothing was trimmed: openraft's suite wants one. A replica that
-    /// installed such a snapshot would lack messages, so groups never do this.
+    /// Also builds a snapshot when nothing was trimmed, as openraft's test suite requires. A replica that installed
+    /// such a snapshot would lack messages, so groups never enable this.
     pub fn with_untrimmed_snapshots(mut self) -> Self {
         self.snapshot_untrimmed = true;
         self
@@ -133,12 +133,12 @@ impl MachineStore {
         Arc::clone(&self.view)
     }
 
-    /// Changes whenever a trim left a new start boundary: time to snapshot and purge.
+    /// Changes whenever a trim leaves a new start boundary, which calls for a snapshot and a purge.
     pub fn trims(&self) -> watch::Receiver<u64> {
         self.trimmed.subscribe()
     }
 
-    /// Applies one entry to memory; what is to be written is added to `set`.
+    /// Applies one entry in memory and adds its writes to `set`.
     fn apply_entry(&mut self, entry: Entry, set: &mut WriteSet) -> Result<Reply, io::Error> {
         let at = wire::at_of(&entry.log_id);
         if let Payload::Membership(membership) = &entry.payload {
@@ -155,7 +155,7 @@ impl MachineStore {
         }
         if self.tables_at.is_some_and(|tables_at| entry.log_id >= tables_at) {
             self.tables_at = None;
-            set.delete(Family::Meta, meta::encode(self.group, meta::Fact::TablesAt));
+            set.delete(Family::Meta, meta::encode(self.group, meta::MetaKey::TablesAt));
         }
         for effect in &effects {
             self.write_effect(effect, set);
@@ -166,7 +166,7 @@ impl MachineStore {
 
     fn run_machine(
         &self,
-        at: meridian_machine::At,
+        at: meridian_machine::EntryId,
         payload: &Payload,
         effects: &mut Vec<Effect>,
     ) -> Result<Reply, io::Error> {
@@ -193,7 +193,10 @@ impl MachineStore {
                 machine.skip(at, effects);
                 Ok(Reply::Nothing)
             }
-            _ => Err(io::Error::new(io::ErrorKind::InvalidData, "a command for another kind of group")),
+            _ => Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the log holds a command for another kind of group",
+            )),
         })
     }
 
@@ -219,7 +222,7 @@ impl MachineStore {
             Effect::Trimmed { at, start } => {
                 let membership = self.boundaries.get(&at.index).unwrap_or(&self.membership.stored).clone();
                 let stored = encode_boundary(&wire::log_id_of(*at), &membership);
-                set.put(Family::Meta, meta::encode(group, meta::Fact::Boundary), stored);
+                set.put(Family::Meta, meta::encode(group, meta::MetaKey::Boundary), stored);
                 let later = self.boundaries.split_off(&at.index);
                 for index in std::mem::replace(&mut self.boundaries, later).into_keys() {
                     set.delete(
@@ -233,11 +236,11 @@ impl MachineStore {
         }
     }
 
-    /// Hands over what was collected, with the applied position.
+    /// Hands `set` to the writer, together with the applied position.
     fn submit(&self, mut set: WriteSet) {
         let Some(applied) = self.applied else { return };
         let stored = boundary(&applied, &self.membership.row);
-        set.put(Family::Meta, meta::encode(self.group, meta::Fact::Applied), stored);
+        set.put(Family::Meta, meta::encode(self.group, meta::MetaKey::Applied), stored);
         let end = self.view.applied().end;
         // The view holds a handle to the writer, which must not keep itself alive.
         let view = Arc::downgrade(&self.view);
@@ -247,12 +250,12 @@ impl MachineStore {
             }
         });
         if self.group.is_control() {
-            // It changes seldom, and `unsafe-recover` reads it where nothing runs.
+            // The control state rarely changes, and `unsafe-recover` reads it from a stopped node's disk.
             self.writer.release(self.group);
         }
     }
 
-    /// Freezes the tables as this entry leaves them; the digest itself is made beside the way of the messages.
+    /// Freezes the tables as of this entry and computes their digest in a separate task.
     fn take_digest(&self) {
         let (frozen, disk, view, group) =
             (self.writer.freeze(), self.disk.clone(), Arc::clone(&self.view), self.group);
@@ -275,7 +278,7 @@ impl MachineStore {
         }
     }
 
-    /// Puts another replica's frozen rows where a received snapshot would lie.
+    /// Copies another replica's snapshot rows into staging, as if they had been received.
     async fn stage(&self, outgoing: &Outgoing) -> Result<(), io::Error> {
         let mut staging = Staging::begin(self.group, self.writer.clone()).await?;
         let mut cursor = Cursor::State(None);
@@ -316,7 +319,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 
     async fn build_snapshot(&mut self) -> Result<FullSnapshot, io::Error> {
         let taken = self.take().await?;
-        taken.ok_or_else(|| io::Error::other("a snapshot was asked for before anything was trimmed"))
+        taken.ok_or_else(|| io::Error::other("a snapshot was requested before anything was trimmed"))
     }
 }
 
@@ -369,7 +372,7 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
                 outgoing.tables_at
             }
         };
-        // A snapshot of nothing changes nothing.
+        // An empty snapshot changes nothing.
         let Some(boundary) = snapshot_meta.last_log_id else { return Ok(()) };
         let membership = snapshot_meta.last_membership.clone();
         let installing = Installing { boundary, membership, tables_at };

@@ -1,7 +1,7 @@
-//! Elections go first: while a node has many to hold, few small rounds of its other groups are under way at once.
+//! Gives elections precedence: while a node has many in progress, it limits the small rounds of its other groups.
 //!
 //! Tasks have no priorities, so on busy processors every step of an election waits behind the rounds of all groups that
-//! still have their leader. A small round costs as much as a large one, and one that waits gathers more meanwhile.
+//! still have a leader. A small round costs as much as a large one, and a round that waits collects more batches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,28 +10,28 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// So many groups without a leader are worth it.
+/// The number of leaderless groups at which the limit applies.
 const ELECTIONS_MIN: usize = 16;
-/// Small rounds that are under way at once meanwhile.
+/// The maximum number of small rounds in flight while it applies.
 const ROUNDS_MAX: usize = 8;
-/// How long it lasts after the elections: publishers have yet to find who won.
+/// How long it lasts after the elections, while publishers find the new leaders.
 const LASTS_AFTER: Duration = Duration::from_millis(500);
-/// How long it lasts at the most, however many have no leader still: perhaps nobody can win.
+/// How long it lasts at most, because the elections may be unwinnable.
 const LASTS_MAX: Duration = Duration::from_secs(2);
-/// Whoever has waited so long goes without a turn: rounds before it may be stuck without a quorum.
+/// A round that has waited this long proceeds without a permit, because earlier rounds may lack a quorum.
 const WAIT_MAX: Duration = Duration::from_millis(400);
 
-/// Who goes first on a node. Shared by its groups.
+/// Limits small rounds during mass elections. Shared by the groups of a node.
 pub struct Precedence {
     turns: Arc<Semaphore>,
     period: Mutex<Option<Period>>,
 }
 
-/// The time in which elections go first.
+/// A period in which elections have precedence.
 #[derive(Clone, Copy)]
 struct Period {
     begun: Instant,
-    /// When there last were many.
+    /// When many elections were last reported.
     seen: Instant,
 }
 
@@ -42,7 +42,7 @@ impl Default for Precedence {
 }
 
 impl Precedence {
-    /// So many groups here are waiting for an election now.
+    /// Reports the number of groups on this node that are waiting for an election.
     pub fn elections(&self, count: usize) {
         if count >= ELECTIONS_MIN {
             let (mut period, now) = (self.period.lock(), Instant::now());
@@ -51,8 +51,8 @@ impl Precedence {
         }
     }
 
-    /// Waits until a small round may begin, 0.4 s at the most. What is returned is kept until the round has ended;
-    /// `None`: it goes without a turn. Cancel safe.
+    /// Waits up to 0.4 s until a small round may begin. Hold the permit until the round ends. `None` means that the
+    /// round proceeds without one. Cancel safe.
     pub async fn turn(&self) -> Option<OwnedSemaphorePermit> {
         let period = (*self.period.lock())?;
         let (now, ends) = (Instant::now(), (period.seen + LASTS_AFTER).min(period.begun + LASTS_MAX));

@@ -1,17 +1,16 @@
-//! From producer batches to Raft entries: what arrives while rounds are in flight goes into the next one.
+//! Combines producer batches into Raft entries: batches that arrive during a round share the next one.
 //!
-//! Throughput is limited by commit rounds, not by bytes, so batches of all producers of a partition share entries.
-//! Nobody waits for a timer: a batch that finds no round in flight leaves at once, except while elections go first
-//! (`precedence.rs`). One that finds a round waits for its end, or until enough has gathered to be worth a second
-//! round beside it: as Nagle's algorithm does with segments (RFC 896), since a small round costs the nodes as much
-//! as a large one.
+//! Throughput is limited by commit rounds, not by bytes, so all producers of a partition share entries. There is no
+//! linger timer: a batch is proposed at once if no round is in flight, except while elections have precedence
+//! (`precedence.rs`). Otherwise it waits until that round ends or enough bytes have collected for a second one. This is
+//! Nagle's algorithm (RFC 896), and it pays because a small round costs the nodes as much as a large one.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use meridian_commitlog::Share;
+use meridian_api::{AppendPermit, ProposeError};
 use meridian_machine::Command;
 use meridian_machine::command::{AppendItem, PartitionCommand};
 use meridian_machine::partition::PartitionReply;
@@ -23,130 +22,115 @@ use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-use crate::clock_book::ClockBook;
 use crate::group::GroupParts;
 use crate::instance::Instance;
+use crate::liveness::quiesce::Lease;
+use crate::peer_clocks::PeerClocks;
 use crate::precedence::Precedence;
-use crate::quiet::Lease;
 use crate::types::{CommandBytes, Reply, TypeConfig};
 use crate::view::GroupView;
 use crate::window::Window;
 
 /// Rounds of one group that may be in flight.
 const ROUNDS_MAX: usize = 2;
-/// Bytes that are worth a round while another is in flight.
+/// The bytes needed to start a round while another is in flight.
 const SECOND_ROUND_BYTES: usize = 64 * 1024;
-/// Rounds of a new leader that wait for no turn: of what was left unanswered, and of what has gathered since.
+/// The first rounds of a new leader ignore precedence: one for retried batches, and one for those that have collected
+/// since.
 const FIRST_ROUNDS: u32 = 2;
-/// How long a round may wait for a quorum's word. Then its publishers are told that nobody knows; it may still
-/// be applied.
+/// How long a round waits for a quorum before its publishers are told that the outcome is unknown.
 const ROUND_MAX: Duration = Duration::from_secs(10);
 /// Batches that may wait for a round.
 const QUEUE_BATCHES: usize = 4_096;
-/// Bytes that one entry collects while others wait behind it.
+/// An entry stops collecting batches at this size in bytes.
 const ROUND_BYTES: usize = 1024 * 1024;
 
-/// Why a proposal did not get a result.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProposeError {
-    /// Not proposed: another replica leads.
-    #[error("this replica does not lead the partition")]
-    NotLeader {
-        /// The node that leads, if known.
-        leader: Option<NodeId>,
-    },
-    /// Not proposed: no quorum, or the group is not ready.
-    #[error("the partition is not available: {0}")]
-    Unavailable(String),
-    /// Proposed, and nobody knows whether it will be applied.
-    #[error("the outcome is unknown: {0}")]
-    Indeterminate(String),
-}
-
-impl ProposeError {
-    pub(crate) fn of_write(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Self {
-        match error {
-            RaftError::APIError(error) => Self::of_refusal(error),
-            RaftError::Fatal(error) => ProposeError::Indeterminate(error.to_string()),
-        }
-    }
-
-    /// Of a replica that led when it was asked, and then asked its quorum.
-    pub(crate) fn of_confirmation(error: &RaftError<TypeConfig, LinearizableReadError<TypeConfig>>) -> Self {
-        match error.forward_to_leader() {
-            Some(forward) => {
-                ProposeError::NotLeader { leader: forward.leader_node.as_ref().map(|node| node.node) }
-            }
-            None => ProposeError::Unavailable(error.to_string()),
-        }
-    }
-
-    pub(crate) fn of_refusal(error: ClientWriteError<TypeConfig>) -> Self {
-        match error {
-            // Said before the entry was appended, so nothing happened.
-            ClientWriteError::ForwardToLeader(forward) => {
-                ProposeError::NotLeader { leader: forward.leader_node.map(|node| node.node) }
-            }
-            other => ProposeError::Indeterminate(other.to_string()),
-        }
+/// Converts the error of an openraft write.
+pub(crate) fn write_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ProposeError {
+    match error {
+        RaftError::APIError(error) => write_refusal(error),
+        RaftError::Fatal(error) => ProposeError::Indeterminate(error.to_string()),
     }
 }
 
-struct Waiting {
+/// Converts the error of a leader that could not confirm its leadership with a quorum.
+pub(crate) fn confirmation_error(
+    error: &RaftError<TypeConfig, LinearizableReadError<TypeConfig>>,
+) -> ProposeError {
+    match error.forward_to_leader() {
+        Some(forward) => {
+            ProposeError::NotLeader { leader: forward.leader_node.as_ref().map(|node| node.node) }
+        }
+        None => ProposeError::Unavailable(error.to_string()),
+    }
+}
+
+/// Converts a non-fatal error of an openraft write.
+pub(crate) fn write_refusal(error: ClientWriteError<TypeConfig>) -> ProposeError {
+    match error {
+        // openraft returns this before it appends the entry, so nothing changed.
+        ClientWriteError::ForwardToLeader(forward) => {
+            ProposeError::NotLeader { leader: forward.leader_node.map(|node| node.node) }
+        }
+        other => ProposeError::Indeterminate(other.to_string()),
+    }
+}
+
+struct QueuedBatch {
     /// Empty once it is in an entry.
     batch: Bytes,
     opened_at: UnixMs,
-    _share: Share,
+    _permit: AppendPermit,
     answer: oneshot::Sender<Result<AppendOutcome, ProposeError>>,
 }
 
-/// The end that publishers hold. Cheap to clone.
+/// The handle through which publishers queue batches. Cheap to clone.
 #[derive(Clone)]
 pub struct Proposer {
-    queue: mpsc::Sender<Waiting>,
+    queue: mpsc::Sender<QueuedBatch>,
 }
 
 impl Proposer {
     pub(crate) fn spawn(lease: Lease, view: Arc<GroupView>, parts: &GroupParts) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_BATCHES);
         let (clocks, precedence) = (Arc::clone(&parts.clocks), Arc::clone(&parts.precedence));
-        let rounds = Rounds { lease, view, clocks, precedence, last_stamp: UnixMs(0), begun: (0, 0) };
+        let rounds = ProposerTask { lease, view, clocks, precedence, last_stamp: UnixMs(0), begun: (0, 0) };
         parts.links.supervisor().spawn("proposer", rounds.run(waiting));
         Self { queue }
     }
 
-    /// Queues one verified batch. The outcome arrives on the receiver once its entry is applied on a quorum's
-    /// word. Batches queued in order are proposed in order. Waits while the queue is full.
+    /// Queues one verified batch. The receiver gets the outcome once its entry is committed and applied. Batches are
+    /// proposed in the order in which they were queued. Waits while the queue is full.
     ///
-    /// Cancel safe until it returns; afterwards the batch is proposed whether or not anyone listens, and its
-    /// share is held until it is answered.
+    /// Cancel safe until it returns. After that the batch is proposed even if the receiver is dropped, and `permit`
+    /// is held until the outcome is known.
     pub async fn append(
         &self,
         batch: Bytes,
         opened_at: UnixMs,
-        share: Share,
+        permit: AppendPermit,
     ) -> Result<oneshot::Receiver<Result<AppendOutcome, ProposeError>>, ProposeError> {
         let (answer, outcome) = oneshot::channel();
-        let sent = self.queue.send(Waiting { batch, opened_at, _share: share, answer }).await;
+        let sent = self.queue.send(QueuedBatch { batch, opened_at, _permit: permit, answer }).await;
         sent.map_err(|_| ProposeError::Unavailable("the group has stopped".into()))?;
         Ok(outcome)
     }
 }
 
-struct Rounds {
+struct ProposerTask {
     lease: Lease,
     view: Arc<GroupView>,
-    clocks: Arc<ClockBook>,
+    clocks: Arc<PeerClocks>,
     precedence: Arc<Precedence>,
     last_stamp: UnixMs,
     /// A term, and how many rounds were begun in it.
     begun: (u64, u32),
 }
 
-/// What openraft says of an entry.
+/// openraft's result for an entry.
 pub(crate) type Written = Result<ClientWriteResponse<TypeConfig>, ClientWriteError<TypeConfig>>;
 
-/// The nodes that vote, where this replica leads as far as openraft knows.
+/// The nodes of the voters. Fails unless openraft considers this replica the leader.
 pub(crate) fn voters_of_leader(instance: &Instance) -> Result<Vec<NodeId>, ProposeError> {
     let metrics = instance.metrics();
     let metrics = metrics.borrow_watched();
@@ -158,10 +142,10 @@ pub(crate) fn voters_of_leader(instance: &Instance) -> Result<Vec<NodeId>, Propo
     }
 }
 
-impl Rounds {
-    async fn run(mut self, mut waiting: mpsc::Receiver<Waiting>) {
+impl ProposerTask {
+    async fn run(mut self, mut waiting: mpsc::Receiver<QueuedBatch>) {
         let mut rounds = Window::new();
-        let mut next = Gathered::default();
+        let mut next = NextEntry::default();
         loop {
             tokio::select! {
                 biased;
@@ -179,7 +163,7 @@ impl Rounds {
                 }
             }
         }
-        // Whoever queued them has gone; they are proposed all the same.
+        // The senders are gone, but their queued batches are still proposed.
         if !next.batches.is_empty()
             && let Some(round) = self.propose(next.take(), None).await
         {
@@ -188,8 +172,8 @@ impl Rounds {
         while rounds.next().await.is_some() {}
     }
 
-    /// Waits while elections go first, where the round is small and its publishers have not just waited for one.
-    async fn turn(&mut self, next: &Gathered) -> Option<OwnedSemaphorePermit> {
+    /// Waits while elections have precedence, unless the round is large or among the first of its term.
+    async fn turn(&mut self, next: &NextEntry) -> Option<OwnedSemaphorePermit> {
         let term = self.lease.instance.metrics().borrow_watched().current_term;
         let before = if self.begun.0 == term { self.begun.1 } else { 0 };
         self.begun = (term, before.saturating_add(1));
@@ -199,10 +183,10 @@ impl Rounds {
         }
     }
 
-    /// Starts one round; the future answers everybody in it, and keeps the turn until then.
+    /// Starts one round. The returned future answers its publishers, and holds `turn` until then.
     async fn propose(
         &mut self,
-        mut batch: Vec<Waiting>,
+        mut batch: Vec<QueuedBatch>,
         turn: Option<OwnedSemaphorePermit>,
     ) -> Option<impl Future<Output = ()> + use<>> {
         let voters = match voters_of_leader(&self.lease.instance) {
@@ -215,9 +199,10 @@ impl Rounds {
         let raft = self.lease.renew().await;
         let stamp = self.clocks.stamp(self.view.applied().stamp.max(self.last_stamp), &voters);
         self.last_stamp = stamp;
-        // The entry holds the bytes from here on; whoever waits only waits.
-        let item =
-            |waiting: &mut Waiting| AppendItem::new(std::mem::take(&mut waiting.batch), waiting.opened_at);
+        // The bytes move into the entry, so that a waiting batch does not hold them too.
+        let item = |waiting: &mut QueuedBatch| {
+            AppendItem::new(std::mem::take(&mut waiting.batch), waiting.opened_at)
+        };
         let items = batch.iter_mut().map(item).collect();
         let entry = CommandBytes(Command::Partition(PartitionCommand::Append { stamp, items }).encode());
         let (responder, written) = openraft::impls::OneshotResponder::new_pair();
@@ -238,28 +223,28 @@ impl Rounds {
     }
 }
 
-/// What the next round will carry.
+/// The batches of the next round.
 #[derive(Default)]
-struct Gathered {
-    batches: Vec<Waiting>,
+struct NextEntry {
+    batches: Vec<QueuedBatch>,
     bytes: usize,
 }
 
-impl Gathered {
+impl NextEntry {
     fn has_room(&self) -> bool {
         const _: () = assert!(ROUND_BYTES + meridian_model::limits::BATCH_BYTES_MAX <= ENTRY_BYTES_MAX);
         self.bytes < ROUND_BYTES && self.batches.len() < ENTRY_BATCHES_MAX
     }
 
-    /// The first one, and whatever waits behind it.
-    fn gather(&mut self, mut first: Option<Waiting>, waiting: &mut mpsc::Receiver<Waiting>) {
+    /// Adds `first` and the batches queued behind it, while there is capacity.
+    fn gather(&mut self, mut first: Option<QueuedBatch>, waiting: &mut mpsc::Receiver<QueuedBatch>) {
         while let Some(one) = first.take().or_else(|| self.has_room().then(|| waiting.try_recv().ok())?) {
             self.bytes += one.batch.len();
             self.batches.push(one);
         }
     }
 
-    /// Whether it should leave beside so many rounds.
+    /// Whether to propose now, with `rounds` rounds in flight.
     fn is_due(&self, rounds: usize) -> bool {
         match rounds {
             0 => !self.batches.is_empty(),
@@ -267,31 +252,31 @@ impl Gathered {
         }
     }
 
-    fn take(&mut self) -> Vec<Waiting> {
+    fn take(&mut self) -> Vec<QueuedBatch> {
         std::mem::take(self).batches
     }
 }
 
-fn answer_all(batch: Vec<Waiting>, result: impl Fn(usize) -> Result<AppendOutcome, ProposeError>) {
+fn answer_all(batch: Vec<QueuedBatch>, result: impl Fn(usize) -> Result<AppendOutcome, ProposeError>) {
     for (number, waiting) in batch.into_iter().enumerate() {
         // A publisher that went away does not need the answer.
         let _ = waiting.answer.send(result(number));
     }
 }
 
-fn settle(batch: Vec<Waiting>, written: Written) {
+fn settle(batch: Vec<QueuedBatch>, written: Written) {
     match written {
         Ok(response) => match response.data {
             Reply::Partition(PartitionReply::Appended(outcomes)) if outcomes.len() == batch.len() => {
                 answer_all(batch, |number| Ok(outcomes[number].clone()));
             }
             other => {
-                let why = format!("an append was answered with {other}");
+                let why = format!("unexpected reply to an append: {other}");
                 answer_all(batch, |_| Err(ProposeError::Indeterminate(why.clone())));
             }
         },
         Err(error) => {
-            let error = ProposeError::of_refusal(error);
+            let error = write_refusal(error);
             answer_all(batch, |_| Err(error.clone()));
         }
     }

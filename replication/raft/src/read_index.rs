@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use meridian_model::NodeId;
 use meridian_proto::internal as pb;
@@ -16,10 +17,10 @@ use openraft::raft::linearizable_read::Linearizer;
 use tokio::sync::Mutex;
 
 use crate::group::Group;
-use crate::proposer::ProposeError;
 use crate::types::{Membership, Raft, TypeConfig, Vote, term_of};
 use crate::view::Applied;
 use crate::wire::vote_to_wire;
+use crate::{ProposeError, proposer};
 
 /// The pause before a voter that could not be reached is asked again within a round.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -28,19 +29,19 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 type ReadIndex = Result<Linearizer<TypeConfig>, ProposeError>;
 
 /// Runs one round at a time. Callers that arrive during a round share the next one.
-pub(crate) struct Rounds<T = ReadIndex> {
+pub(crate) struct ReadRounds<T = ReadIndex> {
     begun: AtomicU64,
     /// The number and result of the last round that ended. Locked while a round runs.
     last: Mutex<Option<(u64, T)>>,
 }
 
-impl<T> Default for Rounds<T> {
+impl<T> Default for ReadRounds<T> {
     fn default() -> Self {
         Self { begun: AtomicU64::new(0), last: Mutex::new(None) }
     }
 }
 
-impl<T: Clone> Rounds<T> {
+impl<T: Clone> ReadRounds<T> {
     /// The result of a round that began after this call did. Cancel safe: the next caller runs its own round.
     async fn join<F: Future<Output = T>>(&self, round: impl FnOnce() -> F) -> T {
         let begun_before = self.begun.load(Ordering::SeqCst);
@@ -58,25 +59,27 @@ impl<T: Clone> Rounds<T> {
 impl Group {
     /// Confirms leadership with a quorum, waits until all that was committed before is applied, and returns
     /// the state then: nothing acked before this call is missing from it. Cancel safe.
-    pub async fn linearizable(&self, patience: Duration) -> Result<Applied, ProposeError> {
-        if !self.is_leader() {
-            return Err(ProposeError::NotLeader { leader: self.leader() });
-        }
-        let read = async {
-            let raft = self.raft().await;
-            // Boxed, so that the futures of all callers stay small.
-            let index = self.read_rounds().join(|| Box::pin(self.read_index(&raft))).await?;
-            index.await_ready(&*raft).await.map_err(stopped)?;
-            Ok(self.view().applied())
-        };
-        tokio::time::timeout(patience, read).await.unwrap_or_else(|_| Err(no_quorum()))
+    pub fn linearizable(&self, timeout: Duration) -> BoxFuture<'_, Result<Applied, ProposeError>> {
+        Box::pin(async move {
+            if !self.is_leader() {
+                return Err(ProposeError::NotLeader { leader: self.leader() });
+            }
+            let read = async {
+                let raft = self.raft().await;
+                // Boxed, because only the caller that runs a round needs its large future.
+                let index = self.read_rounds().join(|| Box::pin(self.read_index(&raft))).await?;
+                index.await_ready(&*raft).await.map_err(stopped)?;
+                Ok(self.view().applied())
+            };
+            tokio::time::timeout(timeout, read).await.unwrap_or_else(|_| Err(no_quorum()))
+        })
     }
 
     async fn read_index(&self, raft: &Raft) -> ReadIndex {
         // Within its lease openraft answers at once. It refuses during a leadership transfer, which the calls below
         // would hold up by renewing the followers' leases.
         let index = raft.get_read_linearizer(LinearizerOption::new(None, true)).await;
-        let index = index.map_err(|error| ProposeError::of_confirmation(&error))?;
+        let index = index.map_err(|error| proposer::confirmation_error(&error))?;
         // The metrics may show an older membership.
         let state =
             raft.with_raft_state(|state| (*state.vote_ref(), state.membership_state.effective().clone()));
@@ -116,7 +119,7 @@ impl Group {
         use pb::append_answer::Result as Outcome;
         let parts = self.parts();
         loop {
-            let (vote, quiet) = (Some(vote_to_wire(&vote)), self.is_quiet());
+            let (vote, quiet) = (Some(vote_to_wire(&vote)), self.is_quiesced());
             let body = Some(pb::call::Body::Append(pb::AppendCall { vote, quiet, ..Default::default() }));
             let call = pb::Call { id: 0, group: self.id().0, to_replica: replica, body };
             match parts.links.call(node, call, parts.config.lease()).await {
@@ -162,7 +165,7 @@ mod tests {
     }
 
     /// Joins after `delay`; a round takes `ROUND` and returns its number.
-    async fn join_after(rounds: &Rounds<u64>, count: &AtomicU64, delay: Duration) -> u64 {
+    async fn join_after(rounds: &ReadRounds<u64>, count: &AtomicU64, delay: Duration) -> u64 {
         tokio::time::sleep(delay).await;
         let round = || async move {
             let number = count.fetch_add(1, Ordering::SeqCst) + 1;
@@ -174,14 +177,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn reads_that_arrive_during_a_round_share_the_next_one() {
-        let (rounds, count) = (Rounds::default(), AtomicU64::new(0));
+        let (rounds, count) = (ReadRounds::default(), AtomicU64::new(0));
         let at = |ms| join_after(&rounds, &count, Duration::from_millis(ms));
         assert_eq!(tokio::join!(at(0), at(2), at(5), at(15), at(100)), (1, 2, 2, 3, 4));
     }
 
     #[tokio::test(start_paused = true)]
     async fn cancelled_round_confirms_nothing() {
-        let (rounds, count) = (Rounds::default(), AtomicU64::new(0));
+        let (rounds, count) = (ReadRounds::default(), AtomicU64::new(0));
         let at = |ms| join_after(&rounds, &count, Duration::from_millis(ms));
         let cancelled = tokio::time::timeout(ROUND * 3 / 2, at(2));
         let (first, second, third) = tokio::join!(at(0), cancelled, at(5));

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use meridian_model::GroupId;
 use parking_lot::RwLock;
 
+use crate::ProposeError;
 use crate::group::Group;
-use crate::proposer::ProposeError;
 
 /// Running groups by id.
 #[derive(Default)]
@@ -21,8 +21,8 @@ impl Registry {
         self.groups.read().get(&group).cloned()
     }
 
-    /// The group, where this node leads it as far as it knows.
-    pub(crate) fn led(&self, group: GroupId) -> Result<Arc<Group>, ProposeError> {
+    /// The group, if this node believes that it leads it.
+    pub fn led(&self, group: GroupId) -> Result<Arc<Group>, ProposeError> {
         let group = self.get(group).ok_or(ProposeError::NotLeader { leader: None })?;
         match group.is_leader() {
             true => Ok(group),
@@ -35,7 +35,7 @@ impl Registry {
         self.groups.write().insert(group.id(), group);
     }
 
-    /// Takes a group out; frames for it are refused from now on.
+    /// Removes a group. Calls for it are refused from now on.
     pub fn remove(&self, group: GroupId) -> Option<Arc<Group>> {
         self.groups.write().remove(&group)
     }

@@ -1,14 +1,15 @@
-//! Replicas that rest give back the memory that work has left with them.
+//! Releases the memory of quiesced replicas by replacing their openraft instances.
 //!
-//! openraft reserves about 1.5 MB for each replica, in rings that are written round and round: whoever has taken
-//! enough entries has touched all of it, and keeps it until its instance ends. With hundreds of groups that is most of a
-//! node's memory. So where nothing happens in a group, a new instance takes the old one's place, over the same log and the
-//! same machine; a leader stays in office, since nothing of it is lost. What the disk has as well is forgotten, too.
+//! openraft reserves about 1.5 MB per replica in ring buffers. A replica that has handled enough entries has touched
+//! all of it, and keeps it until its instance ends. With hundreds of groups that is most of a node's memory. A quiesced
+//! replica therefore gets a new instance over the same log and state machine. A leader stays in office, because it
+//! loses no state. Cached entries and index rows that are also on disk are dropped too.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 
@@ -16,69 +17,74 @@ use crate::group::{self, Group};
 use crate::registry::Registry;
 use crate::types::Raft;
 
-/// How often replicas are looked for that have something to give back.
+/// How often to look for replicas to renew.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The pause between two of them: hundreds may come to rest at the same time.
+/// The pause between renewals, because hundreds of groups may quiesce at the same time.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Entries that leave about 100 KiB with a replica.
+/// A replica is renewed after this many entries, which leave it with about 100 KiB.
 const ENTRIES_WORTH_IT: u64 = 100;
-/// How long a new instance may take to see who leads.
+/// How long a new instance may take to learn the leader.
 const SETTLES_MAX: Duration = Duration::from_millis(500);
 
-/// Renews the replicas of a node while they rest.
+/// Renews the quiesced replicas of a node.
 pub struct Renewal {
     registry: Arc<Registry>,
     release: fn(),
 }
 
 impl Renewal {
-    /// Of these groups. `release` gives memory that was freed back to the system at once: an allocator keeps it for a
-    /// while, and the new instance would get what the old one has written to.
+    /// A renewal of these groups. `release` must return freed memory to the system at once. Otherwise the allocator
+    /// keeps it, and the new instance gets the pages that the old one has touched.
     pub fn new(registry: Arc<Registry>, release: fn()) -> Self {
         Self { registry, release }
     }
 
-    /// Renews, for ever.
-    pub async fn keep(self) {
-        loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            let worth_it = |group: &Arc<Group>| group.is_quiet() && group.entries_taken() >= ENTRIES_WORTH_IT;
-            for group in self.registry.all().into_iter().filter(worth_it) {
-                match group.renew(self.release).await {
-                    Ok(false) => {}
-                    Ok(true) => tokio::time::sleep(PAUSE).await,
-                    // It has stopped, and its keeper opens it again.
-                    Err(error) => {
-                        tracing::error!(group = %group.id(), %error, "a replica could not be renewed")
+    /// Runs the renewal. Never returns.
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(LOOK_EVERY).await;
+                let worth_it =
+                    |group: &Arc<Group>| group.is_quiesced() && group.entries_taken() >= ENTRIES_WORTH_IT;
+                for group in self.registry.all().into_iter().filter(worth_it) {
+                    match group.renew(self.release).await {
+                        Ok(false) => {}
+                        Ok(true) => tokio::time::sleep(PAUSE).await,
+                        // The replica has stopped, and the reconciler reopens it.
+                        Err(error) => {
+                            tracing::error!(group = %group.id(), %error, "a replica could not be renewed")
+                        }
                     }
                 }
             }
-        }
+        })
     }
 }
 
 impl Group {
-    /// Entries that the replica has taken since it was opened, or renewed.
+    /// The number of entries added since the replica was opened or renewed.
     pub fn entries_taken(&self) -> u64 {
         self.lease().instance.entries_taken()
     }
 
-    /// Gives back what work has left with the replica, if it rests. Returns whether it did. An error: it has stopped.
+    /// Replaces the openraft instance if the group is quiesced, and returns whether it did. After an error the
+    /// replica has stopped.
     ///
-    /// Whoever proposes, votes or appends meanwhile waits some milliseconds. Not cancel safe: the replica may have stopped.
-    pub async fn renew(&self, release: fn()) -> Result<bool, io::Error> {
-        self.replace_instance(release, || self.is_quiet()).await
+    /// Proposals, votes and appends wait a few milliseconds meanwhile. Not cancel safe: the replica may be left
+    /// stopped.
+    pub fn renew(&self, release: fn()) -> BoxFuture<'_, Result<bool, io::Error>> {
+        Box::pin(async move { self.replace_instance(release, || self.is_quiesced()).await })
     }
 
-    /// The same wherever nothing waits to be applied, for those who try out what a replica withstands. What is proposed at
-    /// that moment may be answered with an unknown outcome.
-    pub async fn renew_at_work(&self) -> Result<bool, io::Error> {
-        self.replace_instance(|| {}, || true).await
+    /// Like [`Group::renew`], whenever all entries are applied, for fault injection. A concurrent proposal may get an
+    /// unknown outcome.
+    pub fn renew_while_active(&self) -> BoxFuture<'_, Result<bool, io::Error>> {
+        Box::pin(async move { self.replace_instance(|| {}, || true).await })
     }
 
     async fn replace_instance(&self, release: fn(), may: impl Fn() -> bool) -> Result<bool, io::Error> {
         let Some(mut replacing) = self.lease().instance.try_replace() else { return Ok(false) };
-        // Nobody can end the quiet from here on.
+        // From here on no proposal can wake the group.
         let before = self.metrics().borrow_watched().clone();
         if !may() || before.running_state.is_err() {
             return Ok(false);
@@ -92,9 +98,10 @@ impl Group {
             return Ok(false);
         }
         replacing.stop().await?;
-        self.view().rest();
+        self.view().release_memory();
         release();
-        // A leader that was restarted still has its vote on disk, but may have lost entries that it had sent.
+        // Leadership is restored only here. After a restart a leader has its vote, but may have lost entries that it
+        // sent.
         let leads = before.state == ServerState::Leader;
         let raft = group::start(
             self.identity(),

@@ -14,7 +14,7 @@ use meridian_proto::internal as pb;
 use openraft::raft::VoteRequest;
 use tokio::time::Instant;
 
-use crate::network::Links;
+use crate::transport::Links;
 use crate::types::{LogId, StoredMembership, TypeConfig};
 use crate::wire::position_from_wire;
 
@@ -68,14 +68,14 @@ impl RestartVotes {
         other: u64,
         members: &StoredMembership,
     ) -> bool {
-        // Term 0 is the question below, and a leader hands over only to a replica with its whole log.
+        // Term 0 is the probe of `log_end`, and a leader transfers leadership only to a replica with its whole log.
         let harmless = request.vote.leader_id().term == 0 || request.leadership_transfer;
         if harmless || self.caught_up.load(Ordering::Relaxed) {
             return true;
         }
         let voters = members.membership().voter_ids().filter(|id| ![self.own, other].contains(id));
         let voters = voters.filter_map(|id| Some((id, members.get_node(&id)?.node)));
-        let reachable = voters.filter(|(_, node)| self.links.signs().is_there(*node, self.lease));
+        let reachable = voters.filter(|(_, node)| self.links.failure_detector().is_there(*node, self.lease));
         let asked: Vec<_> = reachable.map(|(id, node)| self.log_end(id, node)).collect();
         let ends = futures::future::join_all(asked).await;
         let waits = |since: &OnceLock<Instant>, limit| since.get_or_init(Instant::now).elapsed() < limit;

@@ -1,7 +1,7 @@
-//! A snapshot on its way out or in.
+//! Reads, stages and installs snapshots.
 //!
-//! What it stands for is a segment boundary P; the tables it carries are as of some later Q. The receiver
-//! reports P as applied, takes the entries after P through the log as usual, and serves nothing before Q.
+//! A snapshot stands for a segment boundary P, but carries the tables as of some later position Q. The receiver reports
+//! P as applied, receives the entries after P through the log as usual, and serves nothing before it reaches Q.
 
 use std::io;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const OFFSET_BYTES: usize = 8;
 /// The tag of an index row on the wire and in staging.
 pub const INDEX_TAG: u8 = 0;
 
-/// What openraft carries around.
+/// The snapshot data that openraft passes around.
 pub enum SnapshotData {
     /// A frozen view to be sent.
     Outgoing(Outgoing),
@@ -66,7 +66,7 @@ pub struct SnapshotRow {
 }
 
 impl SnapshotRow {
-    /// From the wire: a row that this build knows the place of.
+    /// Decodes a row from the wire. Fails for a table that this build does not know.
     pub fn from_wire(row: pb::SnapshotRow) -> Result<Self, Malformed> {
         let tag = u8::try_from(row.table).map_err(|_| Malformed("snapshot row"))?;
         let known = match tag {
@@ -85,7 +85,7 @@ impl SnapshotRow {
     }
 }
 
-/// Where a row belongs that waits in staging under this key. `None` for a key that no row waits under.
+/// The family and key into which a staged row is installed. `None` for a malformed staging key.
 pub fn place(staged: &[u8]) -> Option<(Family, Vec<u8>)> {
     let (group, rest) = staged.split_at_checked(GROUP_BYTES)?;
     match rest.split_first()? {
@@ -103,19 +103,22 @@ pub(crate) fn boundary_of(stored: Option<Bytes>) -> Result<Option<(LogId, Stored
     stored.map(|bytes| decode_boundary(&bytes)).transpose()
 }
 
-/// Back from a stored boundary.
+/// Decodes a stored boundary.
 pub fn decode_boundary(bytes: &[u8]) -> Result<(LogId, StoredMembership), io::Error> {
-    let (position, membership) = bytes.split_at_checked(POSITION_BYTES).ok_or_else(|| invalid("boundary"))?;
-    let (term, index) = meta::decode_position(position).map_err(|_| invalid("boundary"))?;
+    let (position, membership) = bytes
+        .split_at_checked(POSITION_BYTES)
+        .ok_or_else(|| invalid("a stored snapshot boundary is malformed"))?;
+    let (term, index) =
+        meta::decode_position(position).map_err(|_| invalid("a stored snapshot boundary is malformed"))?;
     Ok((log_id(term, index), wire::decode_stored_membership(membership)?))
 }
 
-/// A boundary as stored.
+/// Encodes a boundary for storage.
 pub fn encode_boundary(at: &LogId, membership: &StoredMembership) -> Vec<u8> {
     boundary(at, &wire::encode_stored_membership(membership))
 }
 
-/// The same, of a membership as stored.
+/// Encodes a boundary with an already encoded membership.
 pub(crate) fn boundary(at: &LogId, membership: &[u8]) -> Vec<u8> {
     [&meta::encode_position(crate::types::term_of(at), at.index), membership].concat()
 }
@@ -131,9 +134,9 @@ impl Outgoing {
         let keep = disk.clone();
         let taken = disk.read(move |engine| {
             let view = Arc::clone(engine).snapshot();
-            let boundary = view.get(Family::Meta, &meta::encode(group, meta::Fact::Boundary))?;
-            let applied = view.get(Family::Meta, &meta::encode(group, meta::Fact::Applied))?;
-            let tables_at = view.get(Family::Meta, &meta::encode(group, meta::Fact::TablesAt))?;
+            let boundary = view.get(Family::Meta, &meta::encode(group, meta::MetaKey::Boundary))?;
+            let applied = view.get(Family::Meta, &meta::encode(group, meta::MetaKey::Applied))?;
+            let tables_at = view.get(Family::Meta, &meta::encode(group, meta::MetaKey::TablesAt))?;
             let boundary = if untrimmed { boundary.or_else(|| applied.clone()) } else { boundary };
             Ok((view, boundary, tables_at.or(applied)))
         });
@@ -142,10 +145,14 @@ impl Outgoing {
             let nothing = Outgoing { group, view, disk: keep, tables_at: log_id(0, 0) };
             return Ok(untrimmed.then(|| (SnapshotMeta::default(), nothing)));
         };
-        let tables_at = tables_at.ok_or_else(|| invalid("a boundary without an applied position"))?;
+        let tables_at =
+            tables_at.ok_or_else(|| invalid("a snapshot boundary is stored without an applied position"))?;
         // Where the tables are not ahead they are as of `applied`, which begins with its position.
-        let position = tables_at.get(..POSITION_BYTES).ok_or_else(|| invalid("applied"))?;
-        let (term, at) = meta::decode_position(position).map_err(|_| invalid("applied"))?;
+        let position = tables_at
+            .get(..POSITION_BYTES)
+            .ok_or_else(|| invalid("the stored applied position is malformed"))?;
+        let (term, at) = meta::decode_position(position)
+            .map_err(|_| invalid("the stored applied position is malformed"))?;
         let snapshot_meta = SnapshotMeta { last_log_id: Some(boundary), last_membership: membership };
         Ok(Some((snapshot_meta, Outgoing { group, view, disk: keep, tables_at: log_id(term, at) })))
     }
@@ -199,7 +206,7 @@ pub(crate) struct Staging {
 }
 
 impl Staging {
-    /// Begins anew: what an earlier attempt left is removed.
+    /// Begins staging, and removes what an earlier attempt left.
     pub(crate) async fn begin(group: GroupId, writer: WriterHandle) -> Result<Self, io::Error> {
         let mut set = WriteSet::default();
         set.delete_range(Family::Staging, Range::prefix(&group.0.to_be_bytes()));
@@ -207,7 +214,7 @@ impl Staging {
         Ok(Self { group, writer, rows: 0 })
     }
 
-    /// Adds rows. Waits for the writer: the sender is slowed down by it.
+    /// Adds rows. Waits for the writer, which applies backpressure to the sender.
     pub(crate) async fn add(&mut self, rows: Vec<SnapshotRow>) -> Result<(), io::Error> {
         let mut set = WriteSet::default();
         for row in rows {
@@ -223,7 +230,7 @@ impl Staging {
     }
 }
 
-/// What must be known to finish moving a snapshot into place, also after a crash.
+/// The stored record from which the installation of a snapshot can be finished after a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Installing {
     pub(crate) boundary: LogId,
@@ -238,15 +245,18 @@ impl Installing {
         bytes
     }
 
-    /// Back from the stored fact.
+    /// Decodes the stored record.
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, io::Error> {
-        let (position, rest) = bytes.split_at_checked(POSITION_BYTES).ok_or_else(|| invalid("installing"))?;
-        let (term, at) = meta::decode_position(position).map_err(|_| invalid("installing"))?;
+        let (position, rest) = bytes
+            .split_at_checked(POSITION_BYTES)
+            .ok_or_else(|| invalid("the record of a snapshot installation is malformed"))?;
+        let (term, at) = meta::decode_position(position)
+            .map_err(|_| invalid("the record of a snapshot installation is malformed"))?;
         let (boundary, membership) = decode_boundary(rest)?;
         Ok(Self { boundary, membership, tables_at: log_id(term, at) })
     }
 
-    /// Moves the rows from staging into place. Repeatable: a crash at any point is followed by another run.
+    /// Moves the rows from staging into place. Idempotent, because it runs again after a crash at any point.
     pub(crate) async fn run(
         &self,
         group: GroupId,
@@ -254,7 +264,7 @@ impl Installing {
         disk: &Disk,
     ) -> Result<(), io::Error> {
         let mut set = WriteSet::default();
-        set.put(Family::Meta, meta::encode(group, meta::Fact::Installing), self.encode());
+        set.put(Family::Meta, meta::encode(group, meta::MetaKey::Installing), self.encode());
         writer.write(set, Durability::Synced).await?;
         let mut set = WriteSet::default();
         set.delete_range(Family::State, state::all(group));
@@ -269,21 +279,22 @@ impl Installing {
             range.from = [&last[..], &[0]].concat();
             let mut set = WriteSet::default();
             for (key, value) in rows {
-                let (family, key) = place(&key).ok_or_else(|| invalid("a row in staging"))?;
+                let (family, key) =
+                    place(&key).ok_or_else(|| invalid("a staged snapshot row has a malformed key"))?;
                 set.put(family, key, value.to_vec());
             }
             writer.write(set, Durability::Ordered).await?;
         }
         let mut set = WriteSet::default();
         let put = |set: &mut WriteSet, fact, value| set.put(Family::Meta, meta::encode(group, fact), value);
-        put(&mut set, meta::Fact::Applied, encode_boundary(&self.boundary, &self.membership));
-        put(&mut set, meta::Fact::Boundary, encode_boundary(&self.boundary, &self.membership));
+        put(&mut set, meta::MetaKey::Applied, encode_boundary(&self.boundary, &self.membership));
+        put(&mut set, meta::MetaKey::Boundary, encode_boundary(&self.boundary, &self.membership));
         let tables_at = meta::encode_position(crate::types::term_of(&self.tables_at), self.tables_at.index);
         match self.tables_at > self.boundary {
-            true => put(&mut set, meta::Fact::TablesAt, tables_at),
-            false => set.delete(Family::Meta, meta::encode(group, meta::Fact::TablesAt)),
+            true => put(&mut set, meta::MetaKey::TablesAt, tables_at),
+            false => set.delete(Family::Meta, meta::encode(group, meta::MetaKey::TablesAt)),
         }
-        set.delete(Family::Meta, meta::encode(group, meta::Fact::Installing));
+        set.delete(Family::Meta, meta::encode(group, meta::MetaKey::Installing));
         set.delete_range(Family::Staging, Range::prefix(&group.0.to_be_bytes()));
         Ok(writer.write(set, Durability::Synced).await?)
     }

@@ -1,4 +1,4 @@
-//! Making a group's machine of its rows: a page at a time, and without the rows that no machine reads.
+//! Restores a group's state machine from its rows, page by page, skipping the tables that it never reads.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -23,7 +23,7 @@ const PAGE_BYTES: usize = 1024 * 1024;
 /// The membership that held at each closed segment's end.
 pub(crate) type Boundaries = BTreeMap<u64, StoredMembership>;
 
-/// The machine of a group as its rows on disk make it, and the memberships, which are ours. Blocks on the disk.
+/// Reads a group's state machine and this crate's boundary memberships from disk. Blocks on the disk.
 pub(crate) fn read(
     engine: &Arc<dyn Engine>,
     group: GroupId,
@@ -36,12 +36,12 @@ pub(crate) fn read(
             PartitionMachine::restore(history, &mut rows).map(|machine| Machine::Partition(Box::new(machine)))
         }
     };
-    // A disk that failed says more than a machine that lacks rows.
+    // A disk error explains more than the missing rows that it causes, so it is returned first.
     let boundaries = rows.finish()?;
     Ok((machine.map_err(invalid)?, boundaries))
 }
 
-/// The rows of a group's machine, for whoever looks at a stopped node.
+/// The rows of a group's state machine, for inspecting a stopped node.
 pub(crate) fn stored_rows(engine: &Arc<dyn Engine>, group: GroupId) -> Result<Vec<Row>, io::Error> {
     let mut rows = Rows::of(engine, group);
     let found = rows.by_ref().collect();
@@ -52,7 +52,7 @@ pub(crate) fn invalid(error: impl std::error::Error + Send + Sync + 'static) -> 
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
-/// The rows of a machine in the order of their keys. Ends where one cannot be read.
+/// The rows of a state machine in key order. The iteration ends at the first read error.
 struct Rows<'a> {
     engine: &'a Arc<dyn Engine>,
     /// What is still to be read.
@@ -72,7 +72,7 @@ impl<'a> Rows<'a> {
         self.failed.map_or(Ok(self.boundaries), Err)
     }
 
-    /// The next rows of the machine. Without any: there are no more.
+    /// The next page of rows. Empty at the end.
     fn read_page(&mut self) -> Result<Vec<Row>, io::Error> {
         let mut machine = Vec::new();
         while machine.is_empty()

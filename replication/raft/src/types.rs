@@ -1,4 +1,4 @@
-//! openraft's vocabulary, filled in with ours.
+//! Meridian's type configuration for openraft, and aliases of the resulting types.
 
 use std::fmt;
 
@@ -28,15 +28,15 @@ impl fmt::Display for CommandBytes {
     }
 }
 
-/// What applying an entry answered.
+/// The result of applying an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Reply {
-    /// The entry was no command.
+    /// The entry held no command.
     #[default]
     Nothing,
-    /// By a partition.
+    /// A partition's reply.
     Partition(PartitionReply),
-    /// By the control group.
+    /// The control group's reply.
     Control(ControlReply),
 }
 
@@ -59,7 +59,7 @@ impl fmt::Display for ReplicaNode {
     }
 }
 
-/// The types of every group of this house.
+/// The openraft type configuration of every group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TypeConfig;
 
@@ -87,7 +87,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
 
 /// A log entry.
 pub type Entry = alias::EntryOf<TypeConfig>;
-/// What an entry carries.
+/// The payload of an entry.
 pub type Payload = alias::PayloadOf<TypeConfig>;
 /// A position in a log.
 pub type LogId = alias::LogIdOf<TypeConfig>;
@@ -102,7 +102,7 @@ pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 /// One replica of one group.
 pub type Raft = openraft::Raft<TypeConfig, crate::machine_store::MachineStore>;
 
-/// Entries on their way to a follower.
+/// An AppendEntries request.
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 
 /// A log position from its two numbers.

@@ -1,11 +1,13 @@
-//! What a group has applied, for readers: watched, searched by offset and time, read as batches.
+//! The applied state of a group, which readers watch, search by offset or time, and read as batches.
 //!
-//! Rows of the index are written behind: until the writer has them they are found in memory here.
+//! Index rows are written asynchronously. Until they are on disk, they are served from memory.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 
-use meridian_commitlog::{ReadError, StoredBatch};
+use bytes::Bytes;
+use meridian_api::{ReadError, StoredBatch};
 use meridian_machine::command::append_batch_at;
 use meridian_machine::control::ControlMachine;
 use meridian_machine::partition::PartitionMachine;
@@ -30,30 +32,30 @@ const READ_BATCHES_MAX: usize = 512;
 
 /// The state machine of a group.
 pub enum Machine {
-    /// Of a partition.
+    /// A partition's state machine.
     Partition(Box<PartitionMachine>),
-    /// Of the control group.
+    /// The control group's state machine.
     Control(Box<ControlMachine>),
 }
 
-/// Where the applied state stands.
+/// A summary of the applied state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
-    /// The last applied index. `None`: nothing yet.
+    /// The last applied index. `None` before the first entry.
     pub index: Option<u64>,
-    /// The log to which belongs what is published now.
+    /// The log that newly published messages belong to.
     pub log: LogId,
-    /// The first offset kept.
+    /// The first retained offset.
     pub start: Offset,
     /// The next offset.
     pub end: Offset,
     /// The head of the hash chain at `end`.
     pub head: [u8; 32],
-    /// The last stamp.
+    /// The timestamp of the last applied command.
     pub stamp: UnixMs,
     /// Bytes of stored batches.
     pub log_bytes: u64,
-    /// Whether a snapshot is still ahead of the log: nothing may be served then.
+    /// Whether an installed snapshot is still ahead of the log. Nothing may be served until the log catches up.
     pub catching_up: bool,
 }
 
@@ -111,12 +113,12 @@ impl GroupView {
         *self.applied.borrow()
     }
 
-    /// Follows the state.
+    /// Subscribes to changes of the state.
     pub fn watch(&self) -> watch::Receiver<Applied> {
         self.applied.subscribe()
     }
 
-    /// Whether anybody follows it now.
+    /// Whether any reader is subscribed.
     pub(crate) fn is_awaited(&self) -> bool {
         self.applied.receiver_count() > 0
     }
@@ -130,12 +132,12 @@ impl GroupView {
         self.digests.all()
     }
 
-    /// Looks at the machine. Short: applying waits meanwhile.
+    /// Runs `look` on the state machine. Keep it short, because it blocks the applying of entries.
     pub fn machine<R>(&self, look: impl FnOnce(&Machine) -> R) -> R {
         look(&self.machine.read())
     }
 
-    /// Looks at the control machine. `None` for a partition.
+    /// Runs `look` on the control state machine. `None` for a partition.
     pub fn control<R>(&self, look: impl FnOnce(&ControlMachine) -> R) -> Option<R> {
         match &*self.machine.read() {
             Machine::Control(machine) => Some(look(machine)),
@@ -143,7 +145,7 @@ impl GroupView {
         }
     }
 
-    /// Looks at the partition's machine. `None` for the control group.
+    /// Runs `look` on the partition's state machine. `None` for the control group.
     pub fn partition<R>(&self, look: impl FnOnce(&PartitionMachine) -> R) -> Option<R> {
         match &*self.machine.read() {
             Machine::Partition(machine) => Some(look(machine)),
@@ -155,7 +157,7 @@ impl GroupView {
         change(&mut self.machine.write())
     }
 
-    /// After an entry: its rows become readable and its end visible.
+    /// Makes an applied entry's index rows readable and its end visible.
     pub(crate) fn publish(&self, index: Option<u64>, effects: &[Effect], catching_up: bool) {
         {
             let mut rows = self.rows.write();
@@ -185,7 +187,7 @@ impl GroupView {
         self.applied.send_replace(applied);
     }
 
-    /// The writer has every row below `end`, and all that was made of the entries through `index`.
+    /// Records that the index rows below `end` and the state rows of the entries through `index` are on disk.
     pub(crate) fn flushed(&self, end: Offset, index: u64) {
         self.written.through(index);
         let mut rows = self.rows.write();
@@ -200,7 +202,7 @@ impl GroupView {
         }
     }
 
-    /// All rows are on disk: after opening, after installing a snapshot.
+    /// Records that all rows are on disk, after opening or after installing a snapshot.
     pub(crate) fn reset_rows(&self) {
         let stands = self.partition(|machine| (machine.end(), machine.last_applied().index));
         let (end, index) = stands.unwrap_or_default();
@@ -208,8 +210,8 @@ impl GroupView {
         self.written.through(index);
     }
 
-    /// Notes the entries that the machine refers to and that lie at or below the snapshot boundary: after opening, after
-    /// installing a snapshot.
+    /// Records as a gap the entries that the state machine refers to and that are at or below the snapshot boundary.
+    /// Called after opening and after installing a snapshot.
     pub(crate) fn find_gap(&self, boundary: u64) {
         let start = self.partition(|machine| machine.start_boundary().map(|segment| segment.at.index));
         *self.gap.lock() = start.flatten().and_then(|start| Gap::between(start, boundary));
@@ -232,13 +234,13 @@ impl GroupView {
         self.gap.lock().as_ref()?.lost.filter(|lost| !lost.offsets.is_empty())
     }
 
-    /// The first offset that can be read, where the log starts at `start`.
-    pub(crate) fn first_readable(&self, start: Offset) -> Offset {
+    /// The first readable offset of a log that starts at `start`, skipping lost messages.
+    pub fn first_readable(&self, start: Offset) -> Offset {
         self.lost_messages().map_or(start, |lost| lost.offsets.to.max(start))
     }
 
-    /// Forgets what can be read from the disk as well.
-    pub(crate) fn rest(&self) {
+    /// Drops the cached index rows and entries that are also on disk.
+    pub(crate) fn release_memory(&self) {
         let mut rows = self.rows.write();
         let flushed_end = rows.flushed_end;
         rows.rows.retain(|base, row| base.plus(u64::from(row.count)) > flushed_end);
@@ -246,14 +248,14 @@ impl GroupView {
         self.log.forget_durable();
     }
 
-    /// Waits until every row of what the machine has applied by now can be read from the disk. Cancel safe.
-    pub(crate) async fn written(&self) -> Result<(), ReadError> {
+    /// Waits until the rows of all entries applied so far can be read from disk. Cancel safe.
+    pub async fn written(&self) -> Result<(), ReadError> {
         let index = self.partition(|machine| machine.last_applied().index);
         self.written.wait(index.unwrap_or(0), || self.log.release_rows()).await
     }
 
-    /// Batches from the one that holds `from` on, in order, at most about `bytes` of them (at least one).
-    /// Empty at the end of the log. Messages before `from` are still in the first batch. Lost messages are out of range,
+    /// Batches in order, beginning with the one that holds `from`: about `bytes` bytes, and at least one batch. Empty
+    /// at the end of the log. The first batch may also hold messages before `from`. Lost messages are out of range,
     /// like those that retention has removed.
     pub async fn read(&self, from: Offset, bytes: usize) -> Result<Vec<StoredBatch>, ReadError> {
         let applied = self.readable()?;
@@ -269,7 +271,7 @@ impl GroupView {
             failed => {
                 let now = self.applied();
                 if now.start > from {
-                    // Retention removed them under our hands.
+                    // Retention removed them during the read.
                     return Err(ReadError::OutOfRange { offset: from, start: now.start, end: now.end });
                 }
                 if let Some(gap) = self.gap().filter(|gap| gap.lost.is_none()) {
@@ -278,14 +280,29 @@ impl GroupView {
                         format!("{group} lacks log entry {index} and is asking its other replicas for it");
                     return Err(ReadError::Unavailable(why));
                 }
-                failed.and_then(|_| Err(self.damaged("the index points to nothing")))
+                failed.and_then(|_| Err(self.damaged("an index row points to a missing log entry")))
             }
         }
     }
 
-    /// The entries.
+    /// The group's Raft log.
     pub(crate) fn log(&self) -> &LogStore {
         &self.log
+    }
+
+    /// The indexes of the missing log entries that this replica has given up. Empty if there are none.
+    pub fn lost_entries(&self) -> Range<u64> {
+        self.gap().filter(|gap| gap.lost.is_some()).map_or(0..0, |gap| gap.entries)
+    }
+
+    /// The encoded command of the entry at `index`. `None` if there is no such entry, or it holds no command.
+    pub async fn command_at(&self, index: u64) -> Result<Option<Bytes>, ReadError> {
+        let entries = self.log.read(index, index + 1, usize::MAX).await;
+        let entries = entries.map_err(|error| ReadError::Disk(error.to_string()))?;
+        Ok(match entries.into_iter().next().map(|entry| entry.payload) {
+            Some(Payload::Normal(command)) => Some(command.0),
+            _ => None,
+        })
     }
 
     /// Bytes of the commands in the entries `from..to`, as far as they are not purged.
@@ -307,11 +324,12 @@ impl GroupView {
         Ok(total)
     }
 
-    pub(crate) fn readable(&self) -> Result<Applied, ReadError> {
+    /// The applied state, or `Unavailable` while the log is catching up with an installed snapshot.
+    pub fn readable(&self) -> Result<Applied, ReadError> {
         let applied = self.applied();
         match applied.catching_up {
             // A snapshot was installed and the log has not caught up with it.
-            true => Err(ReadError::Unavailable("it is catching up".into())),
+            true => Err(ReadError::Unavailable("the replica is catching up with a snapshot".into())),
             false => Ok(applied),
         }
     }
@@ -334,21 +352,19 @@ impl GroupView {
         self.batches(&rows).await
     }
 
-    pub(crate) fn damaged(&self, why: &str) -> ReadError {
+    /// The error for damaged data in this group.
+    pub fn damaged(&self, why: &str) -> ReadError {
         ReadError::Disk(format!("{}: {why}", self.group))
     }
 
-    /// Index rows from the batch that holds `from` on, in order: some, at least that one, unless `from` is the end.
-    pub(crate) async fn rows_from(
-        &self,
-        from: Offset,
-        end: Offset,
-    ) -> Result<Vec<(Offset, IndexRow)>, ReadError> {
+    /// Index rows in order, beginning with the batch that holds `from`. Returns at least that row, unless `from` is
+    /// the end of the log.
+    pub async fn rows_from(&self, from: Offset, end: Offset) -> Result<Vec<(Offset, IndexRow)>, ReadError> {
         self.rows_page(from, end, READ_BATCHES_MAX).await
     }
 
-    /// The same, of the disk at most so many.
-    pub(crate) async fn rows_page(
+    /// Like [`Self::rows_from`], but reads at most `rows_max` rows from disk.
+    pub async fn rows_page(
         &self,
         from: Offset,
         end: Offset,
@@ -367,8 +383,8 @@ impl GroupView {
         });
         let found = found.await.map_err(|error| ReadError::Disk(error.to_string()))?;
         if found.is_empty() {
-            // Between the look at memory and the look at disk the rows moved; memory was right.
-            return self.rows_in_memory(from).ok_or_else(|| self.damaged("no index row"));
+            // The rows may have changed between the two lookups, so check memory again.
+            return self.rows_in_memory(from).ok_or_else(|| self.damaged("an index row is missing"));
         }
         let mut rows = Vec::with_capacity(found.len());
         for (key, value) in found {
@@ -379,8 +395,8 @@ impl GroupView {
         Ok(rows)
     }
 
-    /// The index rows of the batches that hold messages of `from..to`, unless they are more than so many.
-    pub(crate) async fn rows_between(
+    /// The index rows of the batches with messages in `from..to`. `None` if there are more than `rows_max`.
+    pub async fn rows_between(
         &self,
         from: Offset,
         to: Offset,
@@ -389,7 +405,7 @@ impl GroupView {
         let (mut rows, mut next) = (Vec::new(), from);
         while next < to {
             let page = self.rows_from(next, to).await?;
-            let Some((base, last)) = page.last() else { return Err(self.damaged("no index row")) };
+            let Some((base, last)) = page.last() else { return Err(self.damaged("an index row is missing")) };
             next = base.plus(u64::from(last.count));
             rows.extend(page.into_iter().filter(|(base, _)| *base < to));
             if rows.len() > rows_max {
@@ -417,7 +433,9 @@ impl GroupView {
                 return Err(self.damaged("the index points to an entry without messages"));
             };
             let bytes = append_batch_at(&command.0, row.position);
-            let bytes = bytes.map_err(|_| self.damaged("the index points into the void"))?;
+            let bytes = bytes.map_err(|_| {
+                self.damaged("an index row points to a batch that its log entry does not hold")
+            })?;
             batches.push(StoredBatch { base: *base, count: row.count, appended_at: row.stamp, bytes });
         }
         Ok(batches)
@@ -440,7 +458,7 @@ impl GroupView {
         while low < high {
             let middle = Offset(low.0 + (high.0 - low.0) / 2);
             let rows = self.rows_from(middle, applied.end).await?;
-            let (base, row) = rows.first().ok_or_else(|| self.damaged("no index row"))?;
+            let (base, row) = rows.first().ok_or_else(|| self.damaged("an index row is missing"))?;
             match row.stamp < time {
                 true => low = base.plus(u64::from(row.count)),
                 false => high = *base,
@@ -450,8 +468,8 @@ impl GroupView {
     }
 }
 
-/// Bytes of the batches that an entry stored. `None` where it did more than store: then they are counted anew,
-/// which takes time in the number of segments.
+/// Bytes of the batches that an entry stored. `None` if the total must be recounted, as after a trim, which takes
+/// time proportional to the number of segments.
 fn added_bytes(effects: &[Effect]) -> Option<u64> {
     if effects.is_empty() || effects.iter().any(|effect| matches!(effect, Effect::Trimmed { .. })) {
         return None;

@@ -1,4 +1,4 @@
-//! Calls that are under way together, and answered in the order in which they began.
+//! A window of concurrent calls whose results are returned in the order in which they began.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -7,8 +7,8 @@ use std::task::{Context, Poll};
 use futures::future::{Future, MaybeDone, maybe_done};
 use futures::stream::{FusedStream, Stream};
 
-/// For a few calls at a time: each wake-up asks all of them. `FuturesOrdered` would ask only who called, but wakes its own
-/// task again whenever it has asked everybody, and with it another worker of the runtime, to share the work.
+/// Meant for a few calls at a time, because each wake-up polls all of them. `FuturesOrdered` polls only the woken
+/// ones, but wakes its own task again after polling them all, which also wakes another runtime worker.
 pub(crate) struct Window<F: Future> {
     calls: VecDeque<Pin<Box<MaybeDone<F>>>>,
 }
@@ -18,7 +18,7 @@ impl<F: Future> Window<F> {
         Self { calls: VecDeque::new() }
     }
 
-    /// Those whose answers were not taken yet.
+    /// The number of calls whose results were not taken yet.
     pub(crate) fn len(&self) -> usize {
         self.calls.len()
     }
@@ -27,7 +27,7 @@ impl<F: Future> Window<F> {
         self.calls.is_empty()
     }
 
-    /// Begins when the next answer is waited for.
+    /// Adds a call. It starts when the window is next polled.
     pub(crate) fn push(&mut self, call: F) {
         self.calls.push_back(Box::pin(maybe_done(call)));
     }
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_come_in_order_and_only_answers_wake_anybody() {
+    fn results_are_ordered_without_spurious_wakeups() {
         let woken = Arc::new(Woken::default());
         let waker = Waker::from(Arc::clone(&woken));
         let mut context = Context::from_waker(&waker);

@@ -1,9 +1,9 @@
-//! openraft's types as bytes: on the wire, and in the meta family.
+//! Encodes openraft's types for the wire and for the `meta` family.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_machine::At;
+use meridian_machine::EntryId;
 use meridian_proto::internal as pb;
 use meridian_storage::keys::entry::{EntryKind, StoredEntry};
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use crate::types::{
     log_id, term_of,
 };
 
-/// Bytes from disk or wire are not what they should be.
+/// Bytes from disk or the wire cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed {0}")]
 pub struct Malformed(pub &'static str);
@@ -31,7 +31,7 @@ struct StoredVote {
     committed: bool,
 }
 
-/// A vote as stored.
+/// Encodes a vote for storage.
 pub fn encode_vote(vote: &Vote) -> Vec<u8> {
     let stored = StoredVote {
         term: vote.leader_id().term,
@@ -41,7 +41,7 @@ pub fn encode_vote(vote: &Vote) -> Vec<u8> {
     postcard::to_stdvec(&stored).unwrap_or_default()
 }
 
-/// Back from a stored vote.
+/// Decodes a stored vote.
 pub fn decode_vote(bytes: &[u8]) -> Result<Vote, Malformed> {
     let stored: StoredVote = postcard::from_bytes(bytes).map_err(|_| Malformed("vote"))?;
     Ok(make_vote(stored.term, stored.replica, stored.committed))
@@ -60,7 +60,7 @@ struct MembershipRow {
     nodes: BTreeMap<u64, ReplicaNode>,
 }
 
-/// A membership as an entry carries it.
+/// Encodes a membership as an entry's payload.
 pub fn encode_membership(membership: &Membership) -> Vec<u8> {
     let row = MembershipRow {
         configs: membership.get_joint_config().clone(),
@@ -69,7 +69,7 @@ pub fn encode_membership(membership: &Membership) -> Vec<u8> {
     postcard::to_stdvec(&row).unwrap_or_default()
 }
 
-/// Back from an entry's membership.
+/// Decodes an entry's membership.
 pub fn decode_membership(bytes: &[u8]) -> Result<Membership, Malformed> {
     let row: MembershipRow = postcard::from_bytes(bytes).map_err(|_| Malformed("membership"))?;
     if row.configs.is_empty() && row.nodes.is_empty() {
@@ -84,14 +84,14 @@ struct StoredMembershipRow {
     membership: Vec<u8>,
 }
 
-/// A membership with the position that set it.
+/// Encodes a membership with the position that set it.
 pub fn encode_stored_membership(stored: &StoredMembership) -> Vec<u8> {
     let at = stored.log_id().as_ref().map(|id| (term_of(id), id.index));
     let row = StoredMembershipRow { at, membership: encode_membership(stored.membership()) };
     postcard::to_stdvec(&row).unwrap_or_default()
 }
 
-/// Back from a stored membership.
+/// Decodes a stored membership.
 pub fn decode_stored_membership(bytes: &[u8]) -> Result<StoredMembership, Malformed> {
     let row: StoredMembershipRow = postcard::from_bytes(bytes).map_err(|_| Malformed("membership"))?;
     let at = row.at.map(|(term, index)| log_id(term, index));
@@ -123,12 +123,12 @@ pub fn entry_of_stored(stored: StoredEntry) -> Result<Entry, Malformed> {
 }
 
 /// A position for the machine.
-pub fn at_of(id: &LogId) -> At {
-    At { term: term_of(id), index: id.index }
+pub fn at_of(id: &LogId) -> EntryId {
+    EntryId { term: term_of(id), index: id.index }
 }
 
 /// A position from the machine.
-pub fn log_id_of(at: At) -> LogId {
+pub fn log_id_of(at: EntryId) -> LogId {
     log_id(at.term, at.index)
 }
 
@@ -157,11 +157,11 @@ pub fn position_from_wire(position: pb::LogPosition) -> LogId {
     log_id(position.term, position.index)
 }
 
-/// A slice keeps the whole frame in memory that it is part of, and the log keeps recent entries: below this an entry
-/// is copied out.
+/// Entries smaller than this are copied out of their frame. A slice would keep the whole frame in memory for as long
+/// as the log caches the entry.
 const SLICE_BYTES_MIN: usize = 32 * 1024;
 
-fn kept_alone(payload: Bytes) -> Bytes {
+fn detach_small(payload: Bytes) -> Bytes {
     match payload.len() < SLICE_BYTES_MIN {
         true => Bytes::copy_from_slice(&payload),
         false => payload,
@@ -177,7 +177,7 @@ pub fn entry_to_wire(entry: &Entry) -> pb::LogEntry {
 /// An entry from the wire.
 pub fn entry_from_wire(entry: pb::LogEntry) -> Result<Entry, Malformed> {
     let kind = u8::try_from(entry.kind).ok().and_then(EntryKind::from_tag).ok_or(Malformed("entry kind"))?;
-    entry_from(entry.term, entry.index, kind, kept_alone(entry.payload))
+    entry_from(entry.term, entry.index, kind, detach_small(entry.payload))
 }
 
 /// Entries from the wire.
@@ -195,22 +195,22 @@ pub fn append_from_wire(call: pb::AppendCall) -> Result<AppendRequest, Malformed
 mod tests {
     use super::*;
 
-    /// What the log keeps of an entry from another node, and the frame that the entry came in.
+    /// The payload that the log keeps of a received entry, and the frame that it came in.
     fn kept_of(bytes: usize) -> (Bytes, Bytes) {
         let frame = Bytes::from(vec![7; 2 * SLICE_BYTES_MIN]);
         let payload = frame.slice(..bytes);
-        (kept_alone(payload), frame)
+        (detach_small(payload), frame)
     }
 
     #[test]
-    fn a_small_entry_does_not_keep_the_frame_that_it_came_in() {
+    fn small_entry_does_not_retain_its_frame() {
         let (kept, frame) = kept_of(100);
         assert_eq!(kept, frame.slice(..100));
         assert!(frame.is_unique(), "the frame is in use still");
     }
 
     #[test]
-    fn a_large_entry_is_not_copied() {
+    fn large_entry_is_not_copied() {
         let (kept, frame) = kept_of(SLICE_BYTES_MIN);
         assert_eq!(kept.as_ptr(), frame.as_ptr());
     }

@@ -1,13 +1,13 @@
-//! How far the writer has what applying made: machine rows are written behind, and who reads them waits here.
+//! Tracks which applied entries have their state rows on disk, so that readers of those rows can wait for them.
 
 use std::time::Duration;
 
-use meridian_commitlog::ReadError;
+use meridian_api::ReadError;
 use tokio::sync::watch;
 
-/// How often the writer is asked: what is being applied may reach it later than the question.
+/// How often the writer is asked to flush, because rows being applied may reach it after a request.
 const ASK_EVERY: Duration = Duration::from_millis(10);
-/// After so many questions the writer hangs.
+/// After this many requests the writer counts as hung.
 const ASKED_MAX: u32 = 1_000;
 
 /// The index of the last entry of which every row can be read from the disk.
@@ -15,12 +15,12 @@ const ASKED_MAX: u32 = 1_000;
 pub(crate) struct Written(watch::Sender<u64>);
 
 impl Written {
-    /// All that was made of the entries through `index` is there.
+    /// Records that the rows of all entries through `index` are on disk.
     pub(crate) fn through(&self, index: u64) {
         self.0.send_if_modified(|written| index > std::mem::replace(written, index.max(*written)));
     }
 
-    /// Waits until it is, and asks the writer for it where it is not. Cancel safe.
+    /// Waits until the rows through `index` are on disk, calling `ask` to make the writer flush. Cancel safe.
     pub(crate) async fn wait(&self, index: u64, ask: impl Fn()) -> Result<(), ReadError> {
         let mut written = self.0.subscribe();
         for _ in 0..ASKED_MAX {
@@ -29,10 +29,10 @@ impl Written {
             }
             ask();
             let there = written.wait_for(|written| *written >= index);
-            // Whether it is there, the next look tells.
+            // The next iteration checks the result.
             let _ = tokio::time::timeout(ASK_EVERY, there).await;
         }
-        Err(ReadError::Unavailable("the disk is behind".into()))
+        Err(ReadError::Unavailable("the disk has not caught up with the applied entries".into()))
     }
 }
 
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_reader_waits_for_its_entry_and_never_for_ever() {
+    async fn wait_ends_on_write_or_timeout() {
         let written = Written::default();
         written.through(5);
         written.through(4);
@@ -53,7 +53,7 @@ mod tests {
         assert_eq!(waited, Ok(()));
         let asked = AtomicU64::new(0);
         let late = || {
-            // What it was asked for reached it only after the first question.
+            // The rows reach the writer only after the first request.
             if asked.fetch_add(1, Ordering::Relaxed) > 0 {
                 written.through(11);
             }

@@ -1,4 +1,4 @@
-//! Directories whose names survive a power loss.
+//! Creates directories durably, so that they survive a power loss.
 
 use std::fs::File;
 use std::io;

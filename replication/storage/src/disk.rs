@@ -1,4 +1,4 @@
-//! Reads that block, kept off the runtime's threads.
+//! Runs blocking reads off the async runtime's threads, and collects reports of corruption.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::engine::{Engine, EngineError};
 
-/// The engine for readers: blocking calls go to the blocking pool, or, in a simulation, run in place.
+/// A read handle to the engine. Blocking calls run on the blocking pool or, in a simulation, inline.
 #[derive(Clone)]
 pub struct Disk {
     engine: Arc<dyn Engine>,
@@ -18,12 +18,12 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Reads go to the runtime's blocking pool.
+    /// Creates a handle whose reads run on the runtime's blocking pool.
     pub fn pooled(engine: Arc<dyn Engine>) -> Self {
         Self::new(engine, false)
     }
 
-    /// Reads run in place: for engines in memory, and for determinism.
+    /// Creates a handle whose reads run inline, for in-memory engines and deterministic tests.
     pub fn inline(engine: Arc<dyn Engine>) -> Self {
         Self::new(engine, true)
     }
@@ -38,7 +38,7 @@ impl Disk {
         &self.engine
     }
 
-    /// Runs a blocking read. Cancellation: the read itself goes on to its end.
+    /// Runs a blocking read. If the future is cancelled, the read still runs to completion.
     pub async fn read<R, F>(&self, read: F) -> Result<R, EngineError>
     where
         R: Send + 'static,
@@ -58,7 +58,7 @@ impl Disk {
         result
     }
 
-    /// Says that something read from this disk is not what was written: the node must stop serving from it.
+    /// Reports corruption that affects the whole node, which must stop serving from this disk.
     pub fn report_damage(&self, why: &str) {
         self.damage.send_if_modified(|damage| {
             let first = damage.is_none();
@@ -67,8 +67,8 @@ impl Disk {
         });
     }
 
-    /// Says the same of an error met while the log of `group` was read. Where only messages are damaged it is the
-    /// group that must stop here, not the node; but a node without its control group is none.
+    /// Reports `error`, from reading the log of `group`, if it indicates corruption. Damaged messages stop only the
+    /// group's local replica. Engine corruption and damage to the control group stop the node.
     pub fn report_if_damage(&self, group: GroupId, error: &std::io::Error) {
         if error.kind() != std::io::ErrorKind::InvalidData {
             return;
@@ -80,27 +80,27 @@ impl Disk {
         self.report_damaged_group(group, &error.to_string());
     }
 
-    /// Says that the messages of a group are damaged here.
+    /// Reports that the local replica of a group has damaged messages.
     pub fn report_damaged_group(&self, group: GroupId, why: &str) {
         self.damaged_groups.send_if_modified(|groups| groups.insert(group, why.to_string()).is_none());
     }
 
-    /// Whether messages of a group are damaged here.
+    /// Whether the local replica of a group has damaged messages.
     pub fn is_damaged(&self, group: GroupId) -> bool {
         self.damaged_groups.borrow().contains_key(&group)
     }
 
-    /// Groups whose messages are damaged here, and how. New ones appear as they are found.
+    /// Watches the groups with damaged messages, each with the reason.
     pub fn damaged_groups(&self) -> watch::Receiver<BTreeMap<GroupId, String>> {
         self.damaged_groups.subscribe()
     }
 
-    /// The data of a group is gone or set aside: damage found from now on is news again.
+    /// Clears the report for a group whose data was removed or quarantined, so that later damage is reported again.
     pub fn forget_damage(&self, group: GroupId) {
         self.damaged_groups.send_if_modified(|groups| groups.remove(&group).is_some());
     }
 
-    /// Waits until damage was found. Cancel safe.
+    /// Waits for a report of node-wide corruption and returns the reason. Cancel safe.
     pub async fn damaged(&self) -> String {
         let mut damage = self.damage.subscribe();
         match damage.wait_for(Option::is_some).await {

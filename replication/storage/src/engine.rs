@@ -1,4 +1,4 @@
-//! The port to a storage engine.
+//! The storage engine trait, and the types of its reads and writes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,18 +6,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_model::feature::FeatureLevel;
 
-/// A family of rows: a column family of RocksDB.
+/// A column family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {
-    /// Raft log entries: the messages themselves.
+    /// Raft log entries, which contain the messages.
     Log,
-    /// One small row a batch.
+    /// The offset index: one small row per batch.
     Index,
     /// The tables of the state machines.
     State,
     /// Votes, purge points, applied positions.
     Meta,
-    /// A snapshot on its way in, until it is complete.
+    /// An incoming snapshot, until it is complete.
     Staging,
 }
 
@@ -25,7 +25,7 @@ impl Family {
     /// Every family.
     pub const ALL: [Family; 5] = [Family::Log, Family::Index, Family::State, Family::Meta, Family::Staging];
 
-    /// Its name on disk.
+    /// The column family's name on disk.
     pub fn name(self) -> &'static str {
         match self {
             Family::Log => "log",
@@ -40,9 +40,9 @@ impl Family {
 /// Keys from `from` (inclusive) to `to` (exclusive).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Range {
-    /// The first key.
+    /// The lower bound, inclusive.
     pub from: Vec<u8>,
-    /// The first key behind.
+    /// The upper bound, exclusive.
     pub to: Vec<u8>,
 }
 
@@ -59,28 +59,28 @@ impl Range {
         Range { from: prefix.to_vec(), to }
     }
 
-    /// Whether no key lies in it. That includes a range that ends before it begins.
+    /// Whether the range contains no key. An inverted range is empty.
     pub fn is_empty(&self) -> bool {
         self.from >= self.to
     }
 }
 
-/// A value to write. A framed one is stored as head and body joined, without joining them first.
+/// A value to write. A framed value is stored as `head` followed by `body`, without first copying them into one buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     /// A small row.
     Row(Vec<u8>),
     /// A log entry: its header, then its payload.
     Framed {
-        /// What stands in front.
+        /// The entry header.
         head: [u8; 24],
-        /// What follows, shared with whoever else holds it.
+        /// The payload, shared by reference count.
         body: Bytes,
     },
 }
 
 impl Value {
-    /// Bytes it takes.
+    /// The length in bytes.
     pub fn len(&self) -> usize {
         match self {
             Value::Row(row) => row.len(),
@@ -88,12 +88,12 @@ impl Value {
         }
     }
 
-    /// Whether it takes no bytes.
+    /// Whether the length is zero.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Its bytes, in two parts that belong together.
+    /// The bytes, as two slices to be concatenated.
     pub fn parts(&self) -> [&[u8]; 2] {
         match self {
             Value::Row(row) => [row, &[]],
@@ -102,7 +102,7 @@ impl Value {
     }
 }
 
-/// One change.
+/// One mutation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
     /// Write a row.
@@ -113,7 +113,7 @@ pub enum Write {
     DeleteRange(Family, Range),
 }
 
-/// Changes that are applied all or not at all, in their order.
+/// Mutations that are applied atomically and in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteSet {
     writes: Vec<Write>,
@@ -136,7 +136,7 @@ impl WriteSet {
         self.push(Write::DeleteRange(family, range));
     }
 
-    /// Adds any change.
+    /// Appends a mutation.
     pub fn push(&mut self, write: Write) {
         self.bytes += match &write {
             Write::Put(_, key, value) => key.len() + value.len() + 16,
@@ -146,44 +146,43 @@ impl WriteSet {
         self.writes.push(write);
     }
 
-    /// The changes in order.
+    /// The mutations, in order.
     pub fn writes(&self) -> &[Write] {
         &self.writes
     }
 
-    /// The changes themselves, in order.
+    /// Consumes the set and returns its mutations, in order.
     pub fn into_writes(self) -> Vec<Write> {
         self.writes
     }
 
-    /// Roughly the bytes it will take where it is written first.
+    /// The approximate size of the set in the journal, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether there is nothing to do.
+    /// Whether the set has no mutations.
     pub fn is_empty(&self) -> bool {
         self.writes.is_empty()
     }
 }
 
-/// A row as read.
+/// A key and its value.
 pub type KeyValue = (Bytes, Bytes);
 
-/// Why the engine failed. Every failure of a write is final: the node stops, because what is in memory and
-/// what is on disk may differ from then on.
+/// An engine failure. A failed write is fatal: the node stops, because memory and disk may differ from then on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
-    /// What is stored is not what was written. The data folder is condemned.
+    /// Stored data is corrupt. The data directory must not be used.
     #[error("stored data is damaged: {0}")]
     Corruption(String),
-    /// One value, or a file that holds nothing but values, is damaged or gone. The other rows can be trusted.
+    /// One value, or a file that holds only values, is damaged or missing. The other rows can be trusted.
     #[error("a stored value is damaged: {0}")]
     DamagedValue(String),
-    /// The disk refused.
+    /// An I/O operation failed.
     #[error("the disk failed: {0}")]
     Io(String),
-    /// No space is left.
+    /// The disk is full.
     #[error("no space is left on the disk: {0}")]
     NoSpace(String),
     /// The engine was closed.
@@ -202,31 +201,30 @@ impl From<EngineError> for std::io::Error {
     }
 }
 
-/// Ordered rows in families, with atomic writes. Methods block on the disk: call them through
-/// [`crate::Disk`] or from the writer, never on a runtime's thread.
+/// An ordered key-value store with column families and atomic writes. Methods block on disk I/O: call them through
+/// [`crate::Disk`] or from the writer, never on an async runtime's thread.
 pub trait Engine: Send + Sync + 'static {
-    /// Applies all changes or none. With `sync` they are on the disk when this returns, and so is all that was
-    /// written before.
+    /// Applies all mutations atomically. With `sync`, they and all earlier writes are durable when this returns.
     fn write(&self, set: &[WriteSet], sync: bool) -> Result<(), EngineError>;
 
-    /// Takes changes in, behind those before. They can be read, and last as long as `sync` asks for, once
-    /// [`Engine::settle`] has returned; an engine that need not wait for a disk does it all at once.
+    /// Starts a write, ordered after all earlier ones. It is readable, and durable if `sync` is set, once
+    /// [`Engine::settle`] has returned. An engine without a disk completes the write here.
     fn begin(&self, sets: &[WriteSet], sync: bool) -> Result<(), EngineError> {
         self.write(sets, sync)
     }
 
-    /// Ends what was begun. Others may be begun meanwhile.
+    /// Completes the writes that were started. Further writes may be started concurrently.
     fn settle(&self) -> Result<(), EngineError> {
         Ok(())
     }
 
-    /// Does what was not worth holding up a write: to be called when everybody who waited for one was told.
+    /// Does deferred work that should not delay a write. Call it after the write's waiters have been notified.
     fn follow_up(&self) -> Result<(), EngineError>;
 
-    /// One row.
+    /// Reads one row.
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
-    /// Rows in key order, at most `rows` of them, and no further once `bytes` are collected (at least one row).
+    /// Reads at most `rows` rows in key order. Stops after the row with which the total size reaches `bytes`.
     fn scan(
         &self,
         family: Family,
@@ -235,19 +233,19 @@ pub trait Engine: Send + Sync + 'static {
         bytes: usize,
     ) -> Result<Vec<KeyValue>, EngineError>;
 
-    /// The last row of the range.
+    /// Reads the last row of the range.
     fn last(&self, family: Family, range: &Range) -> Result<Option<KeyValue>, EngineError>;
 
-    /// A view that later writes do not change.
+    /// Takes a snapshot that later writes do not change.
     fn snapshot(self: Arc<Self>) -> Arc<dyn EngineSnapshot>;
 
-    /// Gives disk space of a range back that was deleted by a synced write. A row that is still in the range, or whose
+    /// Reclaims the disk space of a range that a synced write has deleted. A row that is still in the range, or whose
     /// deletion is not synced, may be lost. Rows outside the range and snapshots are not affected.
     fn reclaim(&self, family: Family, range: &Range) -> Result<(), EngineError>;
 
-    /// Keeps a copy of everything as it is now in `folder`, which must not exist: for somebody to look at what is
-    /// damaged. Shares files where it can. An engine without files keeps nothing.
-    fn keep_aside(&self, folder: &Path) -> Result<(), EngineError>;
+    /// Saves a checkpoint in `directory`, which must not exist, so that damage can be inspected later. Uses hard links
+    /// where possible. An engine without files saves nothing.
+    fn keep_aside(&self, directory: &Path) -> Result<(), EngineError>;
 
     /// Allows the formats of `level` from now on. Until this is called after opening, the engine writes only what
     /// the base level reads. An engine without files has nothing to change.
@@ -255,11 +253,11 @@ pub trait Engine: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Bytes on disk, all families.
+    /// Bytes on disk, over all column families.
     fn disk_bytes(&self) -> u64;
 }
 
-/// A frozen view of an engine.
+/// A point-in-time snapshot of an engine.
 pub trait EngineSnapshot: Send + Sync {
     /// As [`Engine::scan`].
     fn scan(

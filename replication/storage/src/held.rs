@@ -1,7 +1,7 @@
-//! What is held back for a moment, group by group: a row that is written again and again is written once.
+//! Holds back state machine writes per group, so that a row that changes repeatedly is written once.
 //!
-//! State machines change the same few rows with every entry, and whatever they change can be made again from the log.
-//! So their rows may follow its entries a little later, each as it is by then.
+//! A state machine changes the same few rows with every entry, and those rows can be rebuilt from the log. They may
+//! therefore be written a little after the entries, with only their latest values.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,23 +12,23 @@ use tokio::time::Instant;
 use crate::engine::{Family, Range, Value, Write, WriteSet};
 use crate::writer::Done;
 
-/// How long rows are held back. As much of the log may have to be applied again after a crash.
+/// How long rows are held back. About this much of the log may have to be applied again after a crash.
 const HELD_FOR: Duration = Duration::from_secs(1);
-/// How much longer, while nothing else is written: so groups that are due at about the same time share a write.
-const COMPANY_MAX: Duration = Duration::from_millis(100);
-/// Bytes that are held back at the most, of all groups.
+/// Additional delay while nothing else is written, so that groups that are due at about the same time share a write.
+const LINGER_MAX: Duration = Duration::from_millis(100);
+/// Maximum bytes held back, over all groups.
 const HELD_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Bytes that join one write: entries in the same write wait for them.
+/// Limit on the held bytes that are added to one write, because log entries in that write wait for them.
 const JOINING_BYTES_MAX: usize = 64 * 1024;
 
-/// The changes of one group that are held back, merged.
+/// The merged mutations that are held back for one group.
 #[derive(Default)]
 struct Changes {
-    /// Ranges that go first: of the rows below, none was there before them.
+    /// Range deletions. They are written first, because `rows` has no entry that they should delete.
     ranges: Vec<(Family, Range)>,
-    /// What a row says now. `None`: it is gone.
+    /// The latest value of each row, or `None` if it was deleted.
     rows: BTreeMap<(Family, Vec<u8>), Option<Value>>,
-    /// The changes as they came, before they were merged.
+    /// The size of the mutations before merging.
     bytes: usize,
     done: Option<Done>,
 }
@@ -65,17 +65,17 @@ impl Changes {
     }
 }
 
-/// The changes that a node holds back.
+/// The mutations that a node holds back.
 #[derive(Default)]
-pub(crate) struct Held {
+pub(crate) struct HeldWrites {
     groups: BTreeMap<GroupId, Changes>,
-    /// Since when each group has some, oldest first. Some of them may be written already.
+    /// When each group's oldest held mutation arrived, oldest first. Some may have been written already.
     since: VecDeque<(Instant, GroupId)>,
     bytes: usize,
 }
 
-impl Held {
-    /// Holds changes back. `done` stands for those of earlier changes of the group as well.
+impl HeldWrites {
+    /// Holds back mutations. `done` replaces the callback of the group's earlier mutations.
     pub(crate) fn add(&mut self, group: GroupId, set: WriteSet, done: Done, now: Instant) {
         self.bytes += set.bytes();
         let changes = self.groups.entry(group).or_insert_with(|| {
@@ -86,13 +86,13 @@ impl Held {
         changes.done = Some(done);
     }
 
-    /// When the oldest changes are to be written although nothing else is. `None`: nothing is held back.
+    /// When the oldest mutations must be written even if there is no other write. `None` if nothing is held back.
     pub(crate) fn due(&self) -> Option<Instant> {
         let (since, _) = self.since.front()?;
-        Some(*since + HELD_FOR + COMPANY_MAX)
+        Some(*since + HELD_FOR + LINGER_MAX)
     }
 
-    /// The changes of one group.
+    /// Takes the mutations of one group.
     pub(crate) fn of(&mut self, group: GroupId) -> Option<(WriteSet, Option<Done>)> {
         let changes = self.groups.remove(&group)?;
         self.bytes -= changes.bytes;
@@ -100,14 +100,14 @@ impl Held {
         Some(changes.into_set())
     }
 
-    /// All changes.
+    /// Takes all mutations.
     pub(crate) fn all(&mut self) -> impl Iterator<Item = (WriteSet, Option<Done>)> + use<> {
         self.since.clear();
         self.bytes = 0;
         std::mem::take(&mut self.groups).into_values().map(Changes::into_set)
     }
 
-    /// Some that were held back for long enough, or are too much.
+    /// Takes mutations that are due, or that exceed the memory limit, to add them to the next write.
     pub(crate) fn joining(&mut self, now: Instant) -> Vec<(WriteSet, Option<Done>)> {
         let (mut joining, mut bytes) = (Vec::new(), 0);
         while let Some((since, group)) = self.since.front().copied() {
@@ -160,9 +160,9 @@ mod tests {
     }
 
     proptest! {
-        /// Merged changes leave what all of them would have left, one after the other.
+        /// Merged mutations have the same result as the original sequence.
         #[test]
-        fn merging_changes_nothing(
+        fn merged_writes_equal_the_original_sequence(
             before in prop::collection::vec(write(), 0..8),
             sets in prop::collection::vec(prop::collection::vec(write(), 0..6), 1..8),
         ) {
@@ -173,7 +173,7 @@ mod tests {
             };
             let engines: [Arc<MemoryEngine>; 2] = Default::default();
             engines.iter().for_each(|engine| engine.write(&[set(&before)], true).expect("written"));
-            let (mut held, now) = (Held::default(), Instant::now());
+            let (mut held, now) = (HeldWrites::default(), Instant::now());
             for writes in &sets {
                 engines[0].write(&[set(writes)], true).expect("written");
                 held.add(GroupId(1), set(writes), Box::new(|_| {}), now);
@@ -187,13 +187,13 @@ mod tests {
     }
 
     #[test]
-    fn many_groups_join_writes_a_few_at_a_time_and_too_much_goes_at_once() {
+    fn held_writes_join_gradually_unless_over_the_memory_limit() {
         let row = |bytes: usize| {
             let mut set = WriteSet::default();
             set.put(Family::State, vec![1], vec![0; bytes]);
             set
         };
-        let (mut held, now) = (Held::default(), Instant::now());
+        let (mut held, now) = (HeldWrites::default(), Instant::now());
         for group in 0..100 {
             held.add(GroupId(group), row(1_024), Box::new(|_| {}), now);
         }

@@ -1,13 +1,13 @@
-//! Storage: the one room that knows RocksDB.
+//! Node storage: the only crate that depends on RocksDB.
 //!
-//! [`Engine`] is the port: ordered families of rows, atomic writes, snapshots. Below it stand RocksDB, for what is
-//! small, and the [`journal`], where every write goes first and messages stay; or, for tests and simulation,
-//! [`MemoryEngine`], which forgets what was not synced. Above it the [`Writer`] turns the writes of all groups of a
-//! node into few synced ones, and [`keys`] says where everything lies.
+//! [`Engine`] is the interface: ordered column families, atomic writes and snapshots. The production engine combines
+//! RocksDB, for small rows, with the [`journal`], which receives every write first and keeps the messages. Tests and
+//! simulations use [`MemoryEngine`], which can lose unsynced writes. The [`Writer`] batches the writes of all of a
+//! node's groups into few synced writes, and [`keys`] defines the encodings.
 
+mod completion;
 pub mod directory;
 pub mod disk;
-mod ending;
 pub mod engine;
 mod held;
 pub mod journal;
@@ -19,8 +19,8 @@ pub mod rocks;
 mod trailer;
 pub mod writer;
 
+pub use completion::Syncer;
 pub use disk::Disk;
-pub use ending::Syncer;
 pub use engine::{Engine, EngineError, EngineSnapshot, Family, Range, Value, Write, WriteSet};
 pub use memory::MemoryEngine;
 #[cfg(feature = "rocks")]

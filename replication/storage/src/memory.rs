@@ -1,4 +1,4 @@
-//! An engine in memory. A crash loses what was not synced: the disk of the simulator.
+//! An in-memory engine that loses unsynced writes in a simulated crash.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -22,19 +22,19 @@ struct State {
     lying: bool,
 }
 
-/// Rows in a map, and how to take back what was not synced.
+/// A map of rows, with an undo log of the unsynced writes.
 #[derive(Default)]
 pub struct MemoryEngine {
     state: Mutex<State>,
 }
 
 impl MemoryEngine {
-    /// Power loss: everything since the last sync is gone.
+    /// Simulates a power loss that discards everything since the last sync.
     pub fn crash(&self) {
         self.crash_keeping(0);
     }
 
-    /// Power loss that comes late: of the writes since the last sync the first few have reached the disk.
+    /// Simulates a power loss in which the first `writes` unsynced writes survive.
     pub fn crash_keeping(&self, writes: u64) {
         let mut state = self.state.lock();
         let undo = std::mem::take(&mut state.undo);
@@ -48,12 +48,12 @@ impl MemoryEngine {
         }
     }
 
-    /// A disk that says "synced" and is not: the negative control of every durability test.
+    /// Makes later syncs report success without effect: the negative control of durability tests.
     pub fn lie_about_sync(&self) {
         self.state.lock().lying = true;
     }
 
-    /// Writes and syncs so far.
+    /// The number of writes and of syncs so far.
     pub fn counts(&self) -> (u64, u64) {
         let state = self.state.lock();
         (state.writes, state.syncs)
@@ -178,7 +178,7 @@ impl Engine for MemoryEngine {
         Ok(())
     }
 
-    fn keep_aside(&self, _folder: &Path) -> Result<(), EngineError> {
+    fn keep_aside(&self, _directory: &Path) -> Result<(), EngineError> {
         Ok(())
     }
 

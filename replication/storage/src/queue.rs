@@ -1,4 +1,4 @@
-//! What waits for the writer, in order. It is woken only for what cannot wait until it wakes up by itself.
+//! The writer's FIFO queue, which wakes the writer only for items that cannot wait for its next timeout.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,16 +7,16 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// What the end that takes is doing.
+/// The state of the receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// At work, or about to be: it looks again before it sleeps.
+    /// Running, or about to run. It checks the queue again before it sleeps.
     Awake,
-    /// Asleep, and wakes up by itself in a moment.
+    /// Sleeping with a timeout.
     Dozing,
-    /// Asleep until somebody wakes it.
+    /// Sleeping until a sender wakes it.
     Asleep,
-    /// Gone.
+    /// Dropped.
     Closed,
 }
 
@@ -25,28 +25,28 @@ struct Waiting<T> {
     state: State,
 }
 
-/// A queue without a bound: whoever puts something in looks elsewhere at how much there is.
-pub(crate) fn queue<T>() -> (Inlet<T>, Outlet<T>) {
+/// Creates an unbounded queue. Senders must apply backpressure by other means.
+pub(crate) fn queue<T>() -> (QueueSender<T>, QueueReceiver<T>) {
     let waiting = Arc::new(Mutex::new(Waiting { items: VecDeque::new(), state: State::Awake }));
     let (bell, rung) = mpsc::channel(1);
-    (Inlet { waiting: Arc::clone(&waiting), bell }, Outlet { waiting, rung })
+    (QueueSender { waiting: Arc::clone(&waiting), bell }, QueueReceiver { waiting, rung })
 }
 
-/// The end that puts in.
-pub(crate) struct Inlet<T> {
+/// The sending half.
+pub(crate) struct QueueSender<T> {
     waiting: Arc<Mutex<Waiting<T>>>,
     bell: mpsc::Sender<()>,
 }
 
-impl<T> Clone for Inlet<T> {
+impl<T> Clone for QueueSender<T> {
     fn clone(&self) -> Self {
         Self { waiting: Arc::clone(&self.waiting), bell: self.bell.clone() }
     }
 }
 
-impl<T> Inlet<T> {
-    /// Puts something at the end; if it `can_wait`, nobody who will wake up in a moment is woken for it. Gives it back if
-    /// nobody will ever take it.
+impl<T> QueueSender<T> {
+    /// Appends an item. With `can_wait`, a receiver that sleeps with a timeout is not woken. Returns the item if the
+    /// receiver was dropped.
     pub(crate) fn put(&self, item: T, can_wait: bool) -> Result<(), T> {
         let mut waiting = self.waiting.lock();
         let wakes = match waiting.state {
@@ -59,26 +59,26 @@ impl<T> Inlet<T> {
         if wakes {
             waiting.state = State::Awake;
             drop(waiting);
-            // Where it is full it has been rung already.
+            // A full channel means that a wake-up is already pending.
             let _ = self.bell.try_send(());
         }
         Ok(())
     }
 
-    /// Whether the end that takes is asleep, and nothing is there that was to wake it.
+    /// Whether the receiver sleeps and no urgent item is queued.
     pub(crate) fn is_resting(&self) -> bool {
         matches!(self.waiting.lock().state, State::Dozing | State::Asleep)
     }
 }
 
-/// The end that takes.
-pub(crate) struct Outlet<T> {
+/// The receiving half.
+pub(crate) struct QueueReceiver<T> {
     waiting: Arc<Mutex<Waiting<T>>>,
     rung: mpsc::Receiver<()>,
 }
 
-impl<T> Outlet<T> {
-    /// Waits until there is something, or `due` has come. `false`: nothing is left, and every inlet is gone.
+impl<T> QueueReceiver<T> {
+    /// Waits for an item or until `due`. Returns `false` if the queue is empty and all senders were dropped.
     pub(crate) async fn wait(&mut self, due: Option<Instant>) -> bool {
         while self.sleeps(due.is_some()) {
             let rung = match due {
@@ -104,20 +104,20 @@ impl<T> Outlet<T> {
         waiting.items.is_empty()
     }
 
-    /// What waits longest.
+    /// Takes the oldest item.
     pub(crate) fn take(&mut self) -> Option<T> {
         self.waiting.lock().items.pop_front()
     }
 }
 
-impl<T> Drop for Outlet<T> {
+impl<T> Drop for QueueReceiver<T> {
     fn drop(&mut self) {
         let left = {
             let mut waiting = self.waiting.lock();
             waiting.state = State::Closed;
             std::mem::take(&mut waiting.items)
         };
-        // Whoever is told by this may put something in.
+        // Drop the items without the lock, because their destructors may call `put`.
         drop(left);
     }
 }
@@ -131,7 +131,7 @@ mod tests {
     const SOON: Duration = Duration::from_secs(1);
 
     #[tokio::test(start_paused = true)]
-    async fn only_what_cannot_wait_wakes_somebody_who_dozes() {
+    async fn receiver_with_a_timeout_is_woken_only_for_urgent_items() {
         let (inlet, mut outlet) = queue();
         let began = Instant::now();
         let taking = tokio::spawn(async move {
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_does_not_wake_up_by_itself_is_woken_for_everything() {
+    async fn receiver_without_a_timeout_is_woken_for_every_item() {
         let (inlet, mut outlet) = queue();
         let taking = tokio::spawn(async move {
             let mut taken = Vec::new();

@@ -1,8 +1,8 @@
-//! The one writer of a node: a FIFO over all groups, drained into one synced write at a time.
+//! A node's single writer: drains one FIFO queue for all groups into batched, synced writes.
 //!
-//! Group commit across partitions: while one write is on its way to the disk, everything that arrives waits
-//! for the next. Order within the FIFO is the order on disk, so a write that was not synced itself is durable
-//! as soon as a later synced one is. Only what is held back (`held.rs`) comes later than it was queued.
+//! This is group commit across partitions: everything that arrives during one write waits for the next. Queue order is
+//! disk order, so an unsynced write is durable as soon as a later synced one is. Only held-back writes (`held.rs`) are
+//! reordered.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -12,26 +12,26 @@ use meridian_model::GroupId;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-use crate::ending::{Begun, Ending, Ends, Progress, Syncer};
+use crate::completion::{Completer, CompletionHandle, PendingWrite, Progress, Syncer};
 use crate::engine::{Engine, EngineError, EngineSnapshot, WriteSet};
-use crate::held::Held;
-use crate::queue::{Inlet, Outlet, queue};
+use crate::held::HeldWrites;
+use crate::queue::{QueueReceiver, QueueSender, queue};
 use crate::trailer::Trailer;
 
-/// Bytes that go into one engine write at the most, beyond its first set.
+/// No further write set is added to an engine write once it has this many bytes.
 pub(crate) const WRITE_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Bytes to hold back that may be queued while the writer sleeps. With more it is woken, and sees whether all it holds
-/// back is too much.
+/// Bytes of held-back writes that may be queued without waking the writer. Above this it is woken to check its memory
+/// limit.
 const UNSEEN_BYTES_MAX: u64 = 64 * 1024;
 
 /// Whether a write must be on disk before its completion fires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// On disk, and so is all that was queued before.
+    /// Synced, together with everything queued before it.
     Synced,
-    /// On disk, and ahead of what is held back: for rows that have nothing to do with it.
+    /// Synced, but may overtake held-back writes. For rows that do not depend on them.
     Ahead,
-    /// Behind all that was queued before, durable with the next synced write.
+    /// Ordered after everything queued before it, and durable with the next synced write.
     Ordered,
 }
 
@@ -44,7 +44,7 @@ enum Job {
         durability: Durability,
         done: Option<Done>,
     },
-    /// The engine is wanted as it is behind everything queued before.
+    /// Takes a snapshot after everything queued before.
     Freeze(Frozen),
     Hold {
         group: GroupId,
@@ -64,10 +64,10 @@ impl Job {
     }
 }
 
-/// The end that groups hold. Cheap to clone.
+/// The handle through which groups submit writes. Cheap to clone.
 #[derive(Clone)]
 pub struct WriterHandle {
-    jobs: Inlet<Job>,
+    jobs: QueueSender<Job>,
     progress: Arc<Progress>,
     failed: watch::Receiver<Option<EngineError>>,
     trailer: Arc<OnceLock<Arc<dyn Trailer>>>,
@@ -79,8 +79,8 @@ impl WriterHandle {
         self.trailer.get_or_init(|| trailer);
     }
 
-    /// Queues a write; `done` is called once it is as durable as asked, from the writer's own thread.
-    /// Never waits: whoever takes load in must look at [`WriterHandle::backlog_bytes`] first.
+    /// Queues a write. `done` is called on the writer's or the syncer's thread once the write has the requested
+    /// durability. Never waits: admission control must check [`WriterHandle::backlog_bytes`] first.
     pub fn submit(
         &self,
         set: WriteSet,
@@ -90,8 +90,8 @@ impl WriterHandle {
         self.send(Job::Write { set, durability, done: Some(Box::new(done)) });
     }
 
-    /// Queues changes of a group that may be held back, for about a second, and are merged with those that follow: for
-    /// what can be made again. `done` is called once they are written; if more follow before, only theirs is.
+    /// Queues a group's mutations that can be rebuilt from the log. They may be held back for about a second and merged
+    /// with later ones. `done` is called once they are written, unless a later call for the group replaces it first.
     pub fn hold(
         &self,
         group: GroupId,
@@ -101,37 +101,37 @@ impl WriterHandle {
         self.send(Job::Hold { group, set, done: Box::new(done), since: Instant::now() });
     }
 
-    /// Lets go what of a group was held back by now: somebody wants to read it.
+    /// Writes the held-back mutations of a group, so that they can be read.
     pub fn release(&self, group: GroupId) {
         self.send(Job::Release(group));
     }
 
-    /// The engine as it is behind everything queued so far and before anything queued from now on. Ends a write
-    /// early, so it is not for every day. `None` if the writer stopped.
+    /// Takes a snapshot that includes everything queued so far and nothing queued later. It ends the current batch
+    /// early, so use it sparingly. Returns `None` if the writer has stopped.
     pub fn freeze(&self) -> impl Future<Output = Option<Arc<dyn EngineSnapshot>>> + Send + use<> {
         let (tx, rx) = oneshot::channel();
         self.send(Job::Freeze(tx));
         async move { rx.await.ok() }
     }
 
-    /// Queues a write and waits until it is as durable as asked. Cancelling does not take it back.
+    /// Queues a write and waits until it has the requested durability. Cancelling does not withdraw the write.
     pub async fn write(&self, set: WriteSet, durability: Durability) -> Result<(), EngineError> {
         let (tx, rx) = oneshot::channel();
         self.submit(set, durability, move |result| drop(tx.send(result)));
         rx.await.unwrap_or(Err(EngineError::Closed))
     }
 
-    /// Bytes queued and neither written nor held back: what admission looks at.
+    /// Bytes that are queued and neither written nor held back. Admission control uses this.
     pub fn backlog_bytes(&self) -> u64 {
         self.progress.backlog_bytes.load(Ordering::Relaxed)
     }
 
-    /// How many writes began before the one ahead of them was on disk, because so much waited.
+    /// The number of writes that began before the previous one was synced, because the backlog was large.
     pub fn overlapping_writes(&self) -> u64 {
         self.progress.overlapping.load(Ordering::Relaxed)
     }
 
-    /// Waits until writes have stood still for `stall_max` although some are queued: the disk hangs.
+    /// Waits until no write has completed for `stall_max` although some are queued, which means that the disk hangs.
     /// Cancel safe.
     pub async fn stalled(&self, stall_max: Duration) {
         const LOOKS: u32 = 10;
@@ -144,7 +144,7 @@ impl WriterHandle {
         }
     }
 
-    /// Waits until a write is done, or nothing waits for one; looks every so often. Cancel safe.
+    /// Waits until a write completes or none is pending, polling every `look_every`. Cancel safe.
     pub async fn moved_on(&self, look_every: Duration) {
         let seen = self.progress.writes.load(Ordering::Relaxed);
         while self.has_work() && self.progress.writes.load(Ordering::Relaxed) == seen {
@@ -152,12 +152,12 @@ impl WriterHandle {
         }
     }
 
-    /// Whether something is queued that the writer does not leave there on purpose.
+    /// Whether anything is queued that the writer is not deliberately deferring.
     fn has_work(&self) -> bool {
         self.backlog_bytes() > 0 && !self.jobs.is_resting()
     }
 
-    /// The error that ended the writer, once there is one. The node must stop then.
+    /// Waits for the error that stops the writer. The node must then stop.
     pub async fn failed(&self) -> EngineError {
         let mut failed = self.failed.clone();
         match failed.wait_for(Option::is_some).await {
@@ -169,7 +169,7 @@ impl WriterHandle {
     fn send(&self, job: Job) {
         let bytes = job.bytes() as u64;
         let queued = self.progress.backlog_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        // What is held back is not worth waking the writer: it looks again before anything is due.
+        // A held-back write need not wake the writer, which checks the queue before anything is due.
         let can_wait = matches!(job, Job::Hold { .. }) && queued <= UNSEEN_BYTES_MAX;
         if let Err(job) = self.jobs.put(job, can_wait) {
             self.progress.backlog_bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -183,17 +183,17 @@ impl WriterHandle {
     }
 }
 
-/// What goes to the engine at once.
+/// The contents of one engine write.
 #[derive(Default)]
 struct Batch {
     sets: Vec<WriteSet>,
     done: Vec<Done>,
-    /// Bytes that were queued for it.
+    /// Bytes that this write contributes to the backlog.
     queued_bytes: usize,
     sync: bool,
     /// It holds rows that were queued with [`Durability::Ahead`].
     changes_log: bool,
-    /// Whoever wants the engine frozen right behind this batch, which ends with it.
+    /// A request for a snapshot directly after this batch. It ends the batch.
     frozen: Option<Frozen>,
 }
 
@@ -217,17 +217,17 @@ impl Batch {
     }
 }
 
-/// The loop itself. The daemon gives it a thread, the simulator a task.
+/// The write loop. The server runs it on a thread, the simulator as a task.
 pub struct Writer {
-    jobs: Outlet<Job>,
-    held: Held,
-    ends: Ends,
+    jobs: QueueReceiver<Job>,
+    held: HeldWrites,
+    ends: CompletionHandle,
     latency: Option<Duration>,
     trailer: Arc<OnceLock<Arc<dyn Trailer>>>,
 }
 
 impl Writer {
-    /// A writer over this engine, and the handle to it.
+    /// Creates a writer for an engine, and its handle.
     pub fn new(engine: Arc<dyn Engine>) -> (Writer, WriterHandle) {
         let (inlet, outlet) = queue();
         let (failed, seen_failed) = watch::channel(None);
@@ -239,23 +239,24 @@ impl Writer {
             trailer: Arc::default(),
         };
         let trailer = Arc::clone(&handle.trailer);
-        let ends = Ends::new(Ending { engine, progress, failed });
-        (Writer { jobs: outlet, held: Held::default(), ends, latency: None, trailer }, handle)
+        let ends = CompletionHandle::new(Completer { engine, progress, failed });
+        (Writer { jobs: outlet, held: HeldWrites::default(), ends, latency: None, trailer }, handle)
     }
 
-    /// Lets somebody else wait for the disk where much is to be written. Both need threads of their own.
+    /// Adds a syncer that waits for the disk when the backlog is large. The writer and the syncer each need their own
+    /// thread.
     pub fn with_syncer(mut self) -> (Writer, Syncer) {
         let syncer = self.ends.share();
         (self, syncer)
     }
 
-    /// Lets every write take this long on the runtime's clock: for simulated disks.
+    /// Delays every write by `latency` on the runtime's clock, to simulate a disk.
     pub fn with_latency(mut self, latency: Duration) -> Self {
         self.latency = Some(latency);
         self
     }
 
-    /// Runs until every handle is gone or the engine fails. Blocks its thread while the disk works.
+    /// Runs until every handle is dropped or the engine fails. Blocks its thread on disk I/O.
     pub async fn run(mut self) {
         while let Some(batch) = self.collect().await {
             if !self.write(batch).await {
@@ -267,7 +268,7 @@ impl Writer {
         self.write(last).await;
     }
 
-    /// Whether the engine goes on.
+    /// Returns `false` if the engine has failed.
     async fn write(&mut self, batch: Batch) -> bool {
         let Batch { sets, done, queued_bytes, sync, frozen, .. } = batch;
         let mut result = Ok(());
@@ -278,16 +279,16 @@ impl Writer {
             result = self.ends.engine().begin(&sets, sync);
             drop(sets);
         }
-        let goes_on = self.ends.end(Begun { result, done, queued_bytes }, frozen.is_none());
+        let goes_on = self.ends.end(PendingWrite { result, done, queued_bytes }, frozen.is_none());
         if let Some(frozen) = frozen.filter(|_| goes_on) {
-            // Nobody may wait for it any more.
+            // The requester may have stopped waiting.
             drop(frozen.send(Arc::clone(self.ends.engine()).snapshot()));
         }
         goes_on
     }
 
-    /// Waits until something is queued or was held back for long enough, and takes all there is by then. `None`: every
-    /// handle is gone.
+    /// Waits until a job is queued or a held-back write is due, then collects a batch. Returns `None` once every handle
+    /// is dropped.
     async fn collect(&mut self) -> Option<Batch> {
         if !self.jobs.wait(self.held.due()).await {
             return None;

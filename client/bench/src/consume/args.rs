@@ -1,4 +1,4 @@
-//! What `bench consume` is told.
+//! The options of `bench consume`.
 
 use std::time::Duration;
 
@@ -13,87 +13,87 @@ use crate::units::{self, Rate};
 /// Options of `bench consume`.
 #[derive(Clone, Debug, Args)]
 pub struct ConsumeArgs {
-    /// The topic to create for the run, and to delete after it [default: a name of its own]
+    /// Topic to create for the run and delete afterwards [default: a generated name]
     #[arg(long)]
     pub(super) topic: Option<String>,
-    /// Consume in another region, which the default namespace replicates to: its nodes, separated by commas
+    /// Consume from these nodes (comma-separated) of another region that the default namespace replicates to
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) there: Vec<String>,
-    /// Partitions of the topic
+    /// Number of partitions
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) partitions: u32,
-    /// Copies of each partition; 0: three, or as many as there are nodes
+    /// Replicas per partition; 0 means 3, or the number of nodes if fewer
     #[arg(long, default_value_t = 0)]
     pub(super) replication: u32,
-    /// Subscriptions, each of which gets every message
+    /// Number of subscriptions; each receives every message
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) subscriptions: u32,
-    /// Consumers of each subscription
+    /// Number of consumers per subscription
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) consumers: u32,
-    /// Who of its consumers gets which message
+    /// Subscription kind
     #[arg(long, value_enum, default_value_t = KindArg::Shared)]
     pub(super) kind: KindArg,
-    /// Each message by itself, or all up to one
+    /// Whether to ack each message individually or cumulatively
     #[arg(long, value_enum, default_value_t = AckArg::Individual)]
     pub(super) ack: AckArg,
-    /// Let whole batches travel (exclusive and failover)
+    /// Deliver whole batches (exclusive and failover subscriptions only)
     #[arg(long)]
     pub(super) batches: bool,
-    /// Messages that may wait at a consumer [default: what the SDK has]
+    /// Size of each consumer's receive queue, in messages [default: the SDK's default]
     #[arg(long, value_name = "MESSAGES", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) queue: Option<u64>,
-    /// Bytes of messages that may wait at a consumer [default: what the SDK has]
+    /// Size of each consumer's receive queue, in bytes [default: the SDK's default]
     #[arg(long, value_name = "BYTES", value_parser = units::size)]
     pub(super) queue_bytes: Option<usize>,
-    /// Producers that send at the same time
+    /// Number of concurrent producers
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub(super) producers: u32,
-    /// Messages of this size, not to be compressed
+    /// Size of each incompressible message
     #[arg(long, default_value = "1KiB", value_name = "BYTES", value_parser = units::size)]
     pub(super) size: usize,
-    /// Give each message one of so many keys, at random
+    /// Give each message one of this many keys at random
     #[arg(long, value_name = "KEYS", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) keys: Option<u32>,
-    /// Messages a second over all producers, or max
+    /// Total messages per second, or max
     #[arg(long, default_value = "max", value_parser = units::rate)]
     pub(super) rate: Rate,
-    /// With --rate max: how many messages may be published and not received by every subscription [default: any]
+    /// With --rate max: how many messages producers may be ahead of the slowest subscription [default: no limit]
     #[arg(long, value_name = "MESSAGES", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) ahead: Option<u64>,
-    /// Publish so many messages before, for one more subscription whose consumer hangs
+    /// First publish this many messages as the backlog of an extra subscription with a stalled consumer
     #[arg(long, default_value_t = 0, value_name = "MESSAGES")]
     pub(super) backlog: u64,
-    /// Publish so many messages before that nobody has to consume: what --backlog compares with
+    /// First publish this many messages that no subscription consumes, as a baseline for --backlog
     #[arg(long, default_value_t = 0, value_name = "MESSAGES", conflicts_with = "backlog")]
     pub(super) before: u64,
-    /// Bytes of unanswered messages that a producer may hold
+    /// Maximum unacked bytes per producer
     #[arg(long, default_value = "32MiB", value_name = "BYTES", value_parser = units::size)]
     pub(super) buffer: usize,
-    /// Bytes of messages in a batch
+    /// Maximum batch size
     #[arg(long, default_value = "512KiB", value_name = "BYTES", value_parser = units::size)]
     pub(super) batch: usize,
-    /// How long a message may wait for others before its batch goes
+    /// How long a batch waits for more messages before it is sent
     #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = period)]
     pub(super) linger: Duration,
-    /// Time before anything counts
+    /// Warm-up time before the measurement starts
     #[arg(long, default_value = "3s", value_name = "DURATION", value_parser = period)]
     pub(super) warm_up: Duration,
-    /// Time that counts
+    /// Length of the measurement
     #[arg(long, default_value = "15s", value_name = "DURATION", value_parser = period)]
     pub(super) duration: Duration,
-    /// How long what is published may take to be received and settled after the end
+    /// How long to wait after the run for all messages to be received and settled
     #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = period)]
     pub(super) settle: Duration,
     /// Do not delete the topic
     #[arg(long)]
     pub(super) keep: bool,
-    /// What messages are made from
+    /// Seed for the random messages
     #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
 }
 
-/// A kind of subscription by name.
+/// A subscription kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum KindArg {
@@ -113,7 +113,7 @@ impl KindArg {
         }
     }
 
-    /// As it is created.
+    /// The kind as the admin API represents it.
     pub(super) fn created(self) -> SubscriptionKind {
         match self {
             Self::Exclusive => SubscriptionKind::Exclusive,

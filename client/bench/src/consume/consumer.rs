@@ -1,4 +1,4 @@
-//! One consumer under measurement: takes, looks at, and acks.
+//! One benchmark consumer, which receives, verifies and acks messages.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,15 +11,15 @@ use meridian_sdk::{Consumer, Error};
 use tokio::sync::watch;
 
 use super::AckArg;
-use super::seen::Seen;
+use super::seen::ReceivedSet;
 use crate::latency::Latency;
 use crate::stamps::Stamps;
 
-/// Messages between two looks at what is settled, and between two cumulative acks while more wait.
+/// Number of messages between polls for ack results, and between cumulative acks while more messages are ready.
 const BLOCK: usize = 256;
 
-/// What consumers are to do, and when it counts.
-pub(super) struct Task {
+/// The settings shared by all consumers, and the measurement window.
+pub(super) struct ConsumerPlan {
     pub(super) stamps: Stamps,
     pub(super) ack: AckArg,
     pub(super) begin: Instant,
@@ -27,52 +27,52 @@ pub(super) struct Task {
     pub(super) end: Instant,
 }
 
-/// What one consumer got.
+/// The counters of one consumer.
 #[derive(Default)]
-pub(super) struct Got {
-    pub(super) seen: Seen,
-    /// From when a message was sent, or due, to when it was received.
+pub(super) struct ConsumerStats {
+    pub(super) seen: ReceivedSet,
+    /// Time from a message's actual or scheduled send to its receipt.
     pub(super) latency: Latency,
     pub(super) received: u64,
     pub(super) settled: u64,
     pub(super) window_received: u64,
     pub(super) window_settled: u64,
-    /// Messages with other bytes than were sent.
+    /// Messages whose body differs from what was sent.
     pub(super) wrong: u64,
     pub(super) errors: BTreeMap<&'static str, u64>,
 }
 
-/// A consumer at work.
-pub(super) struct Hand {
-    task: Arc<Task>,
+/// Drives one consumer.
+pub(super) struct ConsumerWorker {
+    task: Arc<ConsumerPlan>,
     consumer: Consumer,
-    /// Of its subscription.
+    /// Messages received by all consumers of this subscription.
     arrived: Arc<AtomicU64>,
-    got: Got,
-    /// Acks that are not confirmed, and of how many messages.
+    stats: ConsumerStats,
+    /// Unconfirmed acks, each with the number of messages that it covers.
     settling: VecDeque<(Settling, u64)>,
-    /// Cumulative: the last message of each partition, and how many are not acked.
+    /// For cumulative acks: the last message of each partition and the number of unacked messages.
     last: BTreeMap<u32, (Delivery, u64)>,
-    /// Since `arrived` was told.
+    /// Messages received since `arrived` was last updated.
     fresh: u64,
 }
 
-impl Hand {
-    pub(super) fn new(task: Arc<Task>, consumer: Consumer, arrived: Arc<AtomicU64>) -> Self {
-        let got = Got::default();
+impl ConsumerWorker {
+    pub(super) fn new(task: Arc<ConsumerPlan>, consumer: Consumer, arrived: Arc<AtomicU64>) -> Self {
+        let stats = ConsumerStats::default();
         let (settling, last) = (VecDeque::new(), BTreeMap::new());
-        Self { task, consumer, arrived, got, settling, last, fresh: 0 }
+        Self { task, consumer, arrived, stats, settling, last, fresh: 0 }
     }
 
-    /// Consumes until it is told to stop; then waits for the answers to its acks.
-    pub(super) async fn run(mut self, mut stop: watch::Receiver<bool>) -> Got {
+    /// Consumes until `stop` is set, then waits for the outstanding acks.
+    pub(super) async fn run(mut self, mut stop: watch::Receiver<bool>) -> ConsumerStats {
         let mut block = 0;
         while !*stop.borrow() {
             let ready = self.consumer.next().now_or_never();
             block += 1;
             if ready.is_none() || block == BLOCK {
                 block = 0;
-                self.look_up();
+                self.poll_acks();
             }
             let next = match ready {
                 Some(next) => next,
@@ -87,32 +87,32 @@ impl Hand {
             };
             match next {
                 Some(Ok(delivery)) => self.take(delivery),
-                Some(Err(error)) => *self.got.errors.entry(error.reason()).or_default() += 1,
+                Some(Err(error)) => *self.stats.errors.entry(error.reason()).or_default() += 1,
                 None => break,
             }
         }
-        self.look_up();
+        self.poll_acks();
         while !self.settling.is_empty() {
             let (outcome, messages) = first(&mut self.settling).await;
             self.settled(&outcome, messages);
         }
         self.consumer.close().await;
-        self.got
+        self.stats
     }
 
     fn take(&mut self, delivery: Delivery) {
         let now = Instant::now();
-        self.got.received += 1;
+        self.stats.received += 1;
         self.fresh += 1;
-        self.got.window_received += u64::from(self.counts(now));
+        self.stats.window_received += u64::from(self.counts(now));
         match self.task.stamps.read(&delivery.body) {
             Some(stamp) => {
                 let since = self.task.begin + Duration::from_nanos(stamp.at_ns);
-                if self.got.seen.note(stamp.producer, stamp.counter) && self.counts(since) {
-                    self.got.latency.record(now.saturating_duration_since(since));
+                if self.stats.seen.note(stamp.producer, stamp.counter) && self.counts(since) {
+                    self.stats.latency.record(now.saturating_duration_since(since));
                 }
             }
-            None => self.got.wrong += 1,
+            None => self.stats.wrong += 1,
         }
         match self.task.ack {
             AckArg::Individual => self.settling.push_back((self.consumer.ack(&delivery), 1)),
@@ -123,8 +123,8 @@ impl Hand {
         }
     }
 
-    /// Acks what is to be acked together, and looks at what is settled.
-    fn look_up(&mut self) {
+    /// Sends the pending cumulative acks and collects the ack results that are ready.
+    fn poll_acks(&mut self) {
         for (delivery, count) in std::mem::take(&mut self.last).into_values() {
             self.settling.push_back((self.consumer.ack_cumulative(&delivery), count));
         }
@@ -137,10 +137,10 @@ impl Hand {
     fn settled(&mut self, outcome: &Result<(), Error>, messages: u64) {
         match outcome {
             Ok(()) => {
-                self.got.settled += messages;
-                self.got.window_settled += messages * u64::from(self.counts(Instant::now()));
+                self.stats.settled += messages;
+                self.stats.window_settled += messages * u64::from(self.counts(Instant::now()));
             }
-            Err(error) => *self.got.errors.entry(error.reason()).or_default() += messages,
+            Err(error) => *self.stats.errors.entry(error.reason()).or_default() += messages,
         }
     }
 
@@ -149,7 +149,7 @@ impl Hand {
     }
 }
 
-/// The outcome of the first ack. Pends for ever where there is none. Cancel safe.
+/// Waits for the oldest ack. Never completes if there is none. Cancellation safe.
 async fn first(settling: &mut VecDeque<(Settling, u64)>) -> (Result<(), Error>, u64) {
     let Some((settling_first, messages)) = settling.front_mut() else { return std::future::pending().await };
     let (outcome, messages) = (settling_first.await, *messages);

@@ -1,4 +1,4 @@
-//! What a run came to.
+//! The report of `bench consume`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -8,18 +8,18 @@ use serde::Serialize;
 
 use super::ConsumeArgs;
 use super::args::{AckArg, KindArg};
-use super::consumer::Got;
-use super::seen::Seen;
+use super::consumer::ConsumerStats;
+use super::seen::ReceivedSet;
 use crate::BenchError;
 use crate::latency::{Latency, Percentiles};
 use crate::publish::load::Tally;
 use crate::table::Table;
 use crate::units::Rate;
 
-/// What all consumers of a subscription got.
+/// The combined counters of a subscription's consumers.
 #[derive(Default)]
 pub(super) struct Subscription {
-    seen: Seen,
+    seen: ReceivedSet,
     latency: Latency,
     received: u64,
     settled: u64,
@@ -30,42 +30,42 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
-    pub(super) fn add(&mut self, got: &Got) {
-        self.seen.merge(&got.seen);
-        self.latency.merge(&got.latency);
-        self.received += got.received;
-        self.settled += got.settled;
-        self.window_received += got.window_received;
-        self.window_settled += got.window_settled;
-        self.wrong += got.wrong;
-        for (reason, count) in &got.errors {
+    pub(super) fn add(&mut self, stats: &ConsumerStats) {
+        self.seen.merge(&stats.seen);
+        self.latency.merge(&stats.latency);
+        self.received += stats.received;
+        self.settled += stats.settled;
+        self.window_received += stats.window_received;
+        self.window_settled += stats.window_settled;
+        self.wrong += stats.wrong;
+        for (reason, count) in &stats.errors {
             *self.errors.entry(reason).or_default() += count;
         }
     }
 }
 
-/// A subscription beside, whose consumer hangs: what it has to settle.
+/// The backlog of the stalled subscription, before and after the run.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Behind {
+pub(super) struct StalledBacklog {
     pub(super) at_first: u64,
     pub(super) at_last: u64,
 }
 
-/// Whether everything that was acknowledged came, and is settled.
+/// Whether every acknowledged message was received and settled.
 #[derive(Debug, Serialize)]
 struct Verified {
-    /// Acknowledged messages that did not come, summed over subscriptions.
+    /// Acknowledged messages that were not received, summed over all subscriptions.
     lost: u64,
-    /// Messages that came with other bytes.
+    /// Messages whose body differs from what was sent.
     wrong: u64,
-    /// Messages that came again. That may happen.
+    /// Redeliveries, which are allowed.
     duplicates: u64,
-    /// What subscriptions have still to settle.
+    /// The remaining backlog of all subscriptions.
     unsettled: u64,
     passed: bool,
 }
 
-/// The report of one run. Rates are those within the time that counts.
+/// The report of one run. Rates cover the measurement window.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     topic: String,
@@ -79,7 +79,7 @@ pub(super) struct Report {
     queue: Option<u64>,
     producers: u32,
     keys: Option<u32>,
-    /// Messages a second asked for; absent: as many as the cluster takes.
+    /// Target messages per second. `None` means the maximum rate.
     rate: Option<f64>,
     ahead: Option<u64>,
     warm_up_s: f64,
@@ -91,20 +91,20 @@ pub(super) struct Report {
     received_mb_per_s: f64,
     /// Acks that were confirmed, over all subscriptions.
     settled_per_s: f64,
-    /// `intended`: from when a message was due. `service`: from the call that sent it.
+    /// `intended`: from a message's scheduled send time. `service`: from the send call.
     latency_from: &'static str,
-    /// To the ack of the publish.
+    /// Latency until the publish ack.
     publish_latency: Percentiles,
-    /// To the receipt, over all subscriptions.
+    /// Latency until receipt, over all subscriptions.
     receive_latency: Percentiles,
     sent: u64,
     acked: u64,
     received: u64,
     settled: u64,
-    behind: Option<Behind>,
-    /// Of publishes and of acks, by reason.
+    behind: Option<StalledBacklog>,
+    /// Failed publishes and acks, by reason.
     errors: BTreeMap<&'static str, u64>,
-    /// How long after the end everything was settled.
+    /// Seconds from the end of the run until everything was settled.
     settled_after_s: f64,
     verified: Verified,
 }
@@ -116,7 +116,7 @@ impl Report {
         tally: &Tally,
         found: &[Subscription],
         left: &[u64],
-        (settled_after, behind): (Duration, Option<Behind>),
+        (settled_after, behind): (Duration, Option<StalledBacklog>),
     ) -> Self {
         let ledger = tally.ledger.lock();
         let per_second = |count: u64| count as f64 / args.duration.as_secs_f64().max(f64::MIN_POSITIVE);
@@ -185,7 +185,7 @@ impl Report {
         table.row(
             "published",
             format!(
-                "{:.0} messages/s, {:.2} MB/s, over {:.0} s; asked for {rate}",
+                "{:.0} messages/s, {:.2} MB/s, over {:.0} s; target {rate}",
                 self.published_per_s, self.published_mb_per_s, self.duration_s
             ),
         );
@@ -194,10 +194,10 @@ impl Report {
             format!("{:.0} messages/s, {:.2} MB/s", self.received_per_s, self.received_mb_per_s),
         );
         table.row("settled", format!("{:.0} messages/s", self.settled_per_s));
-        table.row(format!("publish to ack ({})", self.latency_from), self.publish_latency.in_words());
-        table.row(format!("publish to receive ({})", self.latency_from), self.receive_latency.in_words());
-        if let Some(Behind { at_first, at_last }) = self.behind {
-            table.row("behind", format!("{at_first} messages at first, {at_last} at last"));
+        table.row(format!("publish to ack ({})", self.latency_from), self.publish_latency.summary());
+        table.row(format!("publish to receive ({})", self.latency_from), self.receive_latency.summary());
+        if let Some(StalledBacklog { at_first, at_last }) = self.behind {
+            table.row("stalled backlog", format!("{at_first} messages before, {at_last} after"));
         }
         for (reason, count) in &self.errors {
             table.row(format!("failed with {reason}"), count.to_string());
@@ -207,7 +207,8 @@ impl Report {
         table.row(
             "verified",
             format!(
-                "{verdict}: {} acknowledged, {} received; lost {}, wrong {}, again {}, unsettled {} after {:.1} s",
+                "{verdict}: {} acknowledged, {} received; lost {}, wrong {}, redelivered {}, \
+                 unsettled {} after {:.1} s",
                 self.acked,
                 self.received,
                 found.lost,
@@ -220,16 +221,18 @@ impl Report {
         table
     }
 
-    /// Whether one can be content: everything was published, came, and is settled.
-    pub(super) fn judge(&self) -> Result<(), BenchError> {
+    /// Fails unless every message was acknowledged, received and settled.
+    pub(super) fn check_passed(&self) -> Result<(), BenchError> {
         match (self.verified.passed, self.acked == self.sent) {
             (true, true) => Ok(()),
-            (false, _) => {
-                Err(BenchError::Unsound("what was acknowledged did not all come and settle".into()))
-            }
+            (false, _) => Err(BenchError::Unsound(format!(
+                "not all acknowledged messages of topic {} were received and settled",
+                self.topic
+            ))),
             (_, false) => Err(BenchError::Unsound(format!(
-                "{} messages were not acknowledged",
-                self.sent.saturating_sub(self.acked)
+                "{} messages to topic {} were not acknowledged",
+                self.sent.saturating_sub(self.acked),
+                self.topic
             ))),
         }
     }

@@ -1,17 +1,17 @@
-//! Which messages came, one bit for each, so that millions take little memory.
+//! A bitmap of received messages, so that millions take little memory.
 
-use crate::publish::ledger::Acked;
+use crate::publish::ledger::AckedRun;
 
-/// Messages by producer and counter.
+/// The received messages, by producer and counter.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct ReceivedSet {
     producers: Vec<Vec<u64>>,
-    /// Messages that came again.
+    /// Messages that were received more than once.
     pub(super) duplicates: u64,
 }
 
-impl Seen {
-    /// A message came. `false`: not for the first time.
+impl ReceivedSet {
+    /// Records a received message. Returns `false` if it is a duplicate.
     pub(super) fn note(&mut self, producer: u32, counter: u64) -> bool {
         let producer = producer as usize;
         if self.producers.len() <= producer {
@@ -28,8 +28,8 @@ impl Seen {
         first
     }
 
-    /// Adds what came to somebody else.
-    pub(super) fn merge(&mut self, other: &Seen) {
+    /// Adds the messages that another consumer received.
+    pub(super) fn merge(&mut self, other: &ReceivedSet) {
         self.duplicates += other.duplicates;
         if self.producers.len() < other.producers.len() {
             self.producers.resize_with(other.producers.len(), Vec::new);
@@ -45,9 +45,9 @@ impl Seen {
         }
     }
 
-    /// How many of these did not come.
-    pub(super) fn missing(&self, acked: &[Acked]) -> u64 {
-        let missing = |run: &Acked| {
+    /// Counts the acked messages that were not received.
+    pub(super) fn missing(&self, acked: &[AckedRun]) -> u64 {
+        let missing = |run: &AckedRun| {
             let counters = run.counter..run.counter + run.count;
             counters.filter(|counter| !self.has(run.producer, *counter)).count() as u64
         };
@@ -66,8 +66,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_came_twice_is_counted_wherever_it_came() {
-        let (mut one, mut other) = (Seen::default(), Seen::default());
+    fn duplicates_are_counted_across_consumers() {
+        let (mut one, mut other) = (ReceivedSet::default(), ReceivedSet::default());
         assert!(one.note(1, 64) && one.note(0, 3) && !one.note(1, 64));
         assert!(other.note(1, 64) && other.note(2, 1_000));
         one.merge(&other);
@@ -78,12 +78,12 @@ mod tests {
     }
 
     #[test]
-    fn what_was_acked_and_did_not_come_is_missing() {
-        let mut seen = Seen::default();
+    fn acked_but_unreceived_messages_are_missing() {
+        let mut seen = ReceivedSet::default();
         for counter in (0..100).filter(|counter| counter % 10 != 0) {
             seen.note(0, counter);
         }
-        let run = |producer, counter, count| Acked { partition: 0, offset: 0, producer, counter, count };
+        let run = |producer, counter, count| AckedRun { partition: 0, offset: 0, producer, counter, count };
         assert_eq!(seen.missing(&[run(0, 1, 9), run(0, 95, 10), run(1, 0, 2)]), 5 + 2);
     }
 }

@@ -1,4 +1,4 @@
-//! The disk itself: how long a sync takes, how fast bytes go.
+//! Measures the disk's sync latency and sequential write throughput.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -15,38 +15,40 @@ use crate::latency::{Latency, Percentiles};
 const SMALL: usize = 4 * 1024;
 /// Bytes of a large write.
 const LARGE: usize = 1024 * 1024;
-/// Where sequential writing begins anew, so that it takes no more of the disk.
+/// Sequential writes wrap around at this file size, to bound disk usage.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
-/// The disk's floor.
+/// The disk baseline.
 #[derive(Debug, Serialize)]
 pub(super) struct DiskFloor {
-    /// A small append and its fdatasync: what a log does.
+    /// Latency of a small append and its fdatasync, as in a log.
     pub(super) append_sync: Percentiles,
-    /// A small write over bytes that are there, and its fdatasync: no change of the file's length.
+    /// Latency of a small overwrite and its fdatasync, which leaves the file length unchanged.
     pub(super) overwrite_sync: Percentiles,
-    /// Large writes one after the other, the sync at the end included.
+    /// Throughput of large sequential writes, including the final sync.
     pub(super) write_mb_per_s: f64,
 }
 
-pub(super) fn measure(folder: &Path, each: Duration) -> Result<DiskFloor, BenchError> {
-    let failed = local("measure the disk");
-    let append_sync = small_writes(&create(folder, "append")?, each / 2, |number| number).map_err(&failed)?;
-    let over = create(folder, "overwrite")?;
+pub(super) fn measure(directory: &Path, each: Duration) -> Result<DiskFloor, BenchError> {
+    let action = format!("measure the disk at {}", directory.display());
+    let failed = local(&action);
+    let append_sync =
+        small_writes(&create(directory, "append")?, each / 2, |number| number).map_err(&failed)?;
+    let over = create(directory, "overwrite")?;
     over.write_all_at(&vec![7; LARGE], 0).and_then(|()| over.sync_all()).map_err(&failed)?;
     let blocks = (LARGE / SMALL) as u64;
     let overwrite_sync = small_writes(&over, each / 2, |number| number % blocks).map_err(&failed)?;
-    let write_mb_per_s = large_writes(&create(folder, "sequential")?, each).map_err(&failed)?;
+    let write_mb_per_s = large_writes(&create(directory, "sequential")?, each).map_err(&failed)?;
     for name in ["append", "overwrite", "sequential"] {
-        std::fs::remove_file(folder.join(name)).map_err(&failed)?;
+        std::fs::remove_file(directory.join(name)).map_err(&failed)?;
     }
     Ok(DiskFloor { append_sync, overwrite_sync, write_mb_per_s })
 }
 
-fn create(folder: &Path, name: &str) -> Result<File, BenchError> {
-    let path = folder.join(name);
+fn create(directory: &Path, name: &str) -> Result<File, BenchError> {
+    let path = directory.join(name);
     let file = OpenOptions::new().create(true).truncate(true).write(true).open(&path);
-    file.map_err(local(&format!("make {}", path.display())))
+    file.map_err(local(&format!("create {}", path.display())))
 }
 
 fn small_writes(file: &File, each: Duration, place: impl Fn(u64) -> u64) -> std::io::Result<Percentiles> {
@@ -83,11 +85,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_part_is_measured_and_nothing_stays() {
-        let folder = tempfile::tempdir().unwrap();
-        let floor = measure(folder.path(), Duration::from_millis(20)).unwrap();
+    fn disk_is_measured_and_files_are_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let floor = measure(directory.path(), Duration::from_millis(20)).unwrap();
         assert!(floor.append_sync.count > 0 && floor.overwrite_sync.count > 0, "{floor:?}");
         assert!(floor.write_mb_per_s > 0.0, "{floor:?}");
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! gRPC over loopback: the publish stream as it is, answered by a server that does nothing with a batch.
+//! Measures gRPC over loopback, using the real publish stream and a server that discards each batch.
 
 use std::time::{Duration, Instant};
 
@@ -23,29 +23,29 @@ use crate::BenchError;
 use crate::failure::local;
 use crate::latency::{Latency, Percentiles};
 
-/// What a connection of a client may have unread at a node, by default.
+/// A node's default flow-control window for a client connection.
 const WINDOW_BYTES: u32 = 1024 * 1024;
 /// Bytes of a small frame.
 const SMALL: usize = 64;
 /// Bytes of a large frame: a full batch.
 const LARGE: usize = 512 * 1024;
-/// Large frames on their way: as many as a node's credit lets through.
+/// Maximum large frames in flight, matching the credit that a node grants.
 const LARGE_IN_FLIGHT: usize = 32;
 
-/// The network's floor.
+/// The network baseline.
 #[derive(Debug, Serialize)]
 pub(super) struct LoopbackFloor {
-    /// A small frame there, its answer back.
+    /// Round-trip latency of a small frame.
     pub(super) round_trip: Percentiles,
-    /// Large frames one way.
+    /// One-way throughput of large frames.
     pub(super) stream_mb_per_s: f64,
 }
 
-/// Acks what comes, at once.
-struct Echo;
+/// A publish service that acks every batch immediately.
+struct AckingService;
 
 #[tonic::async_trait]
-impl PublishService for Echo {
+impl PublishService for AckingService {
     async fn open_producer(
         &self,
         _: Request<OpenProducerRequest>,
@@ -87,7 +87,7 @@ pub(super) async fn measure(each: Duration) -> Result<LoopbackFloor, BenchError>
     let server = Server::builder()
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
-        .add_service(PublishServiceServer::new(Echo))
+        .add_service(PublishServiceServer::new(AckingService))
         .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)));
     let server = tokio::spawn(server);
     let outcome = Box::pin(both(&address.to_string(), each)).await;
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn both_directions_are_measured() {
+    async fn round_trip_and_throughput_are_measured() {
         let floor = measure(Duration::from_millis(500)).await.unwrap();
         assert!(floor.round_trip.count > 0 && floor.stream_mb_per_s > 0.0, "{floor:?}");
     }

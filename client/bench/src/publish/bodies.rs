@@ -1,5 +1,6 @@
-//! What is published. Every body follows from a seed, the producer and a counter, so that it can be made again
-//! when it is read back.
+//! Generates the message bodies to publish.
+//!
+//! Each body is derived from a seed, the producer and a counter, so it can be regenerated for verification.
 
 use std::path::Path;
 
@@ -7,10 +8,10 @@ use bytes::{Bytes, BytesMut};
 
 use crate::BenchError;
 use crate::failure::local;
-use crate::random::{Words, mix};
+use crate::random::{SplitMix64, mix};
 use crate::stamps::Stamps;
 
-/// Bytes that are made at once: bodies are slices of such a block.
+/// Bodies are generated in blocks of this many bytes and returned as slices of a block.
 const BLOCK_BYTES: usize = 64 * 1024;
 
 /// A source of bodies.
@@ -18,9 +19,9 @@ const BLOCK_BYTES: usize = 64 * 1024;
 pub(crate) enum Bodies {
     /// Incompressible bytes.
     Random { seed: u64, size: usize },
-    /// Incompressible bytes that say who sent them and when.
+    /// Incompressible bytes with a header that identifies the producer and the send time.
     Stamped(Stamps),
-    /// Lines of a file, over and over; each producer begins elsewhere.
+    /// The lines of a file, repeated. Each producer starts at a different line.
     Lines { lines: Vec<Bytes>, producers: u32 },
 }
 
@@ -43,7 +44,7 @@ impl Bodies {
         ProducerBodies { bodies: self, producer, next: 0, block: Bytes::new(), stamped: BytesMut::new() }
     }
 
-    /// Whether this is the body that a producer published under this number.
+    /// Whether `body` is the one that `producer` published as message number `counter`.
     pub(super) fn is(&self, producer: u32, counter: u64, body: &[u8]) -> bool {
         match self {
             Bodies::Random { seed, size } => {
@@ -83,7 +84,7 @@ pub(super) struct ProducerBodies<'a> {
 }
 
 impl ProducerBodies<'_> {
-    /// The next body, sent or due so many nanoseconds after the beginning.
+    /// The next body, sent or scheduled `at_ns` nanoseconds after the start of the run.
     pub(super) fn take(&mut self, at_ns: u64) -> Bytes {
         let counter = self.next;
         self.next += 1;
@@ -110,20 +111,20 @@ impl ProducerBodies<'_> {
     }
 }
 
-/// One of so many keys, for the message that a producer publishes under this number.
+/// Picks one of `keys` keys for message number `counter` of `producer`.
 pub(super) fn key(keys: u32, producer: u32, counter: u64) -> String {
     format!("key-{}", words(0, producer, counter).next_word() % u64::from(keys))
 }
 
-fn fill(block: &mut Vec<u8>, size: usize, mut words: Words) {
+fn fill(block: &mut Vec<u8>, size: usize, mut words: SplitMix64) {
     for _ in 0..size / 8 {
         block.extend_from_slice(&words.next_word().to_le_bytes());
     }
     block.extend_from_slice(&words.next_word().to_le_bytes()[..size % 8]);
 }
 
-fn words(seed: u64, producer: u32, counter: u64) -> Words {
-    Words::of(seed ^ mix(counter ^ u64::from(producer) << 48))
+fn words(seed: u64, producer: u32, counter: u64) -> SplitMix64 {
+    SplitMix64::of(seed ^ mix(counter ^ u64::from(producer) << 48))
 }
 
 #[cfg(test)]
@@ -131,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_is_known_again_and_no_other_is_taken_for_it() {
+    fn body_verification_accepts_only_the_original() {
         for size in [1, 7, 8, 128, 1024, 100_001] {
             let bodies = Bodies::Random { seed: 7, size };
             let mut first = bodies.of(0);
@@ -151,9 +152,9 @@ mod tests {
     }
 
     #[test]
-    fn lines_come_in_their_order_and_begin_elsewhere_for_each_producer() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("lines");
+    fn lines_keep_their_order_and_start_per_producer() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("lines");
         std::fs::write(&file, "a\n\nbb\nccc\ndddd").unwrap();
         let bodies = Bodies::lines(&file, 2).unwrap();
         let taken = |producer| {

@@ -1,12 +1,12 @@
-//! Which message was acknowledged where: runs of neighbours, so that millions of acks take little memory.
+//! Records where each message was acknowledged, run-length encoded so that millions of acks take little memory.
 
 use std::collections::BTreeMap;
 
 use meridian_sdk::{Error, Receipt};
 
-/// Messages of one producer, one after the other both in its counting and in a partition.
+/// A run of one producer's messages with consecutive counters and consecutive offsets in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Acked {
+pub(crate) struct AckedRun {
     pub(crate) partition: u32,
     pub(crate) offset: u64,
     pub(crate) producer: u32,
@@ -14,12 +14,12 @@ pub(crate) struct Acked {
     pub(crate) count: u64,
 }
 
-/// What became of messages.
+/// The outcomes of published messages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ledger {
-    runs: Vec<Acked>,
+    runs: Vec<AckedRun>,
     pub(crate) acked: u64,
-    /// Acks of a batch that an earlier copy had stored already.
+    /// Messages acked as duplicates, because an earlier attempt had already stored their batch.
     pub(crate) duplicates: u64,
     /// Failed messages by reason.
     pub(crate) errors: BTreeMap<&'static str, u64>,
@@ -45,7 +45,7 @@ impl Ledger {
                 return;
             }
         }
-        self.runs.push(Acked { partition, offset, producer, counter, count: 1 });
+        self.runs.push(AckedRun { partition, offset, producer, counter, count: 1 });
     }
 
     pub(crate) fn merge(&mut self, other: Ledger) {
@@ -62,13 +62,13 @@ impl Ledger {
     }
 
     /// Every message that was acknowledged, as runs.
-    pub(crate) fn runs(&self) -> &[Acked] {
+    pub(crate) fn runs(&self) -> &[AckedRun] {
         &self.runs
     }
 
-    /// What a partition was acknowledged to hold, in the order of its offsets.
-    pub(crate) fn of_partition(&self, partition: u32) -> Vec<Acked> {
-        let mut runs: Vec<Acked> =
+    /// The acked runs of one partition, sorted by offset.
+    pub(crate) fn of_partition(&self, partition: u32) -> Vec<AckedRun> {
+        let mut runs: Vec<AckedRun> =
             self.runs.iter().filter(|run| run.partition == partition).copied().collect();
         runs.sort_unstable_by_key(|run| run.offset);
         runs
@@ -80,13 +80,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neighbours_make_one_run() {
+    fn consecutive_acks_merge_into_one_run() {
         let mut ledger = Ledger::default();
         (0..100).for_each(|i| ledger.extend(0, i, 2, 50 + i));
         ledger.extend(0, 100, 1, 150);
         ledger.extend(0, 101, 2, 10);
         ledger.extend(0, 103, 2, 11);
-        let first = Acked { partition: 2, offset: 50, producer: 0, counter: 0, count: 100 };
+        let first = AckedRun { partition: 2, offset: 50, producer: 0, counter: 0, count: 100 };
         let offsets: Vec<(u64, u64)> =
             ledger.of_partition(2).iter().map(|run| (run.offset, run.count)).collect();
         assert_eq!(offsets, [(10, 1), (11, 1), (50, 100)]);

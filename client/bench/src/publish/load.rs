@@ -1,4 +1,4 @@
-//! The load: producers that send on a schedule or as fast as they are let, and what waits for their acks.
+//! The load generator: producers that send at a fixed or the maximum rate, and tasks that collect their acks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,39 +12,39 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::bodies::{self, Bodies};
-use super::lead::Lead;
+use super::lead::LeadLimit;
 use super::ledger::Ledger;
 use crate::BenchError;
 use crate::latency::Latency;
 use crate::units::Rate;
 
-/// A sender on a schedule wakes no more often than this; how late it is counts as latency.
+/// Minimum sleep of a rate-limited producer. Any resulting lateness counts as latency.
 const TICK: Duration = Duration::from_micros(100);
-/// Acks looked at in one go.
+/// Maximum number of acks processed at a time.
 const BLOCK: usize = 256;
 
-/// What is to be sent, and when it counts.
+/// The load to generate, and the measurement window.
 pub(crate) struct Plan {
     pub(crate) bodies: Bodies,
     pub(crate) rate: Rate,
-    /// How many keys there are; none: messages have none.
+    /// Number of distinct keys. `None` publishes without keys.
     pub(crate) keys: Option<u32>,
     pub(crate) producers: u32,
-    /// Messages of one producer that may be unanswered; none: what its buffer holds.
+    /// Maximum unacked messages per producer. `None` leaves the limit to the producer's buffer.
     pub(crate) in_flight: Option<usize>,
-    /// Messages of each producer; none: as many as there is time for.
+    /// Number of messages per producer. `None` publishes until `end`.
     pub(crate) each: Option<u64>,
     /// How far producers may be ahead of consumers.
-    pub(crate) lead: Option<Arc<Lead>>,
-    /// Bytes that go to one partition before the SDK takes another: what is collected together.
+    pub(crate) lead: Option<Arc<LeadLimit>>,
+    /// Bytes that the SDK sends to one partition before it switches. One task collects the acks of each such run.
     pub(crate) sticky_bytes: usize,
     pub(crate) begin: Instant,
-    /// From here on acks and sends count.
+    /// The end of the warm-up. The measurement window is `warm..end`.
     pub(crate) warm: Instant,
     pub(crate) end: Instant,
 }
 
-/// What all producers add to.
+/// Counters shared by all producers.
 pub(crate) struct Tally {
     pub(crate) latency: Mutex<Latency>,
     pub(crate) window_messages: AtomicU64,
@@ -65,7 +65,7 @@ impl Tally {
     }
 }
 
-/// A message on its way.
+/// An in-flight message.
 struct Sent {
     counter: u64,
     since: Instant,
@@ -73,7 +73,7 @@ struct Sent {
     delivery: Delivery,
 }
 
-/// Runs all producers to the end of the plan and waits for every answer.
+/// Runs all producers to the end of the plan and waits for every outcome.
 pub(crate) async fn run(
     plan: &Arc<Plan>,
     tally: &Arc<Tally>,
@@ -81,16 +81,16 @@ pub(crate) async fn run(
 ) -> Result<(), BenchError> {
     let mut running = JoinSet::new();
     for (number, producer) in (0..).zip(producers) {
-        let lane = Lane { number, producer, plan: Arc::clone(plan), tally: Arc::clone(tally) };
+        let worker = ProducerWorker { number, producer, plan: Arc::clone(plan), tally: Arc::clone(tally) };
         match plan.rate {
-            Rate::Max => drop(running.spawn(lane.produce())),
-            // A schedule finer than the runtime's timer needs a thread that sleeps by itself.
+            Rate::Max => drop(running.spawn(worker.produce())),
+            // The schedule is finer than the runtime's timer, so each producer sleeps on its own thread.
             Rate::PerSecond(_) => {
                 let (done, outcome) = oneshot::channel();
                 let runtime = Handle::current();
                 std::thread::Builder::new()
                     .name(format!("schedule-{number}"))
-                    .spawn(move || drop(done.send(runtime.block_on(lane.produce()))))
+                    .spawn(move || drop(done.send(runtime.block_on(worker.produce()))))
                     .map_err(crate::failure::local("start a thread"))?;
                 running.spawn(async move { outcome.await.unwrap_or(Err(Error::Closed)) });
             }
@@ -102,15 +102,15 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// One producer.
-struct Lane {
+/// Drives one producer.
+struct ProducerWorker {
     number: u32,
     producer: Producer,
     plan: Arc<Plan>,
     tally: Arc<Tally>,
 }
 
-impl Lane {
+impl ProducerWorker {
     async fn produce(self) -> Result<(), Error> {
         let plan = Arc::clone(&self.plan);
         let mut source = plan.bodies.of(self.number);
@@ -149,7 +149,7 @@ impl Lane {
                 collecting.spawn(collect(self.number, sent, room.clone(), plan.clone(), self.tally.clone()));
                 (queue, plan.sticky_bytes)
             });
-            // The collector ends after this sender.
+            // The collector runs until this sender is dropped.
             let _ = queue.send(sent);
             *left = left.saturating_sub(bytes.max(1));
             if *left == 0 {
@@ -162,7 +162,7 @@ impl Lane {
         self.producer.close().await.or(Ok(()))
     }
 
-    /// When a message is due; waits until then. None: not within the plan.
+    /// Sleeps until message number `counter` is due and returns its scheduled time, or `None` if the plan has ended.
     fn due(&self, counter: u64) -> Option<Instant> {
         let now = Instant::now();
         if self.plan.each.is_some_and(|each| counter >= each) {
@@ -184,7 +184,7 @@ impl Lane {
 
     async fn settle_one(&self, sent: Sent) {
         let outcome = sent.delivery.await;
-        let mut settled = Settled::default();
+        let mut settled = PendingOutcomes::default();
         settled.note(
             self.number,
             &self.plan,
@@ -197,8 +197,10 @@ impl Lane {
     }
 }
 
-/// Waits for messages in the order of their sending. Without keys they went to one partition, where acks have that
-/// order. With keys a slow partition holds up the look at all behind it, so there each counts when its ack came.
+/// Awaits acks in send order.
+///
+/// Without keys the messages went to one partition, which acks in that order. With keys, a slow partition delays this
+/// task for all later messages, so each message is timed by when its ack actually arrived.
 async fn collect(
     producer: u32,
     mut queue: mpsc::UnboundedReceiver<Sent>,
@@ -207,7 +209,7 @@ async fn collect(
     tally: Arc<Tally>,
 ) {
     let mut block = Vec::with_capacity(BLOCK);
-    let mut settled = Settled::default();
+    let mut settled = PendingOutcomes::default();
     while queue.recv_many(&mut block, BLOCK).await > 0 {
         let mut now = Instant::now();
         for mut sent in block.drain(..) {
@@ -228,16 +230,16 @@ async fn collect(
     tally.ledger.lock().merge(settled.ledger);
 }
 
-/// Outcomes on their way to the tally.
+/// Outcomes that have not been added to the shared tally yet.
 #[derive(Default)]
-struct Settled {
+struct PendingOutcomes {
     ledger: Ledger,
     latencies: Vec<Duration>,
     messages: u64,
     bytes: u64,
 }
 
-impl Settled {
+impl PendingOutcomes {
     fn note(
         &mut self,
         producer: u32,

@@ -1,4 +1,4 @@
-//! `meridian bench publish`: load through the SDK, measured from outside.
+//! `meridian bench publish`: generates load through the SDK and measures it on the client.
 
 pub(crate) mod bodies;
 pub(crate) mod lead;
@@ -27,87 +27,87 @@ use report::Report;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  meridian bench publish                                      as fast as the cluster takes 1 KiB messages
-  meridian bench publish --rate 20000 --duration 5m           a schedule; latency from the intended times
+  meridian bench publish                                      1 KiB messages at the maximum rate
+  meridian bench publish --rate 20000 --duration 5m           a fixed rate for five minutes
   meridian bench publish --in-flight 1 --producers 1          one message at a time
-  meridian bench publish --file flights.ndjson --verify       lines of a file, each checked afterwards
+  meridian bench publish --file flights.ndjson --verify       lines of a file, verified afterwards
 
-With a rate, latency counts from the time a message was due, so a stall of the cluster shows in every message
-it delayed. With --rate max it counts from the call that sends (service time), which depends on --buffer.
-With --keys a partition has its messages by chance, and its acks come in no order with those of others: what is
-reported as latency then includes waiting for messages that were sent before, elsewhere.
-A topic is created for the run and deleted after it.";
+With a fixed rate, latency is measured from a message's scheduled send time, so a stall of the cluster shows in
+every message it delayed. With --rate max it is measured from the send call (service time) and depends on --buffer.
+With --keys, messages are spread randomly over the partitions, whose acks arrive in any order, so the reported
+latency can include waiting for earlier messages to other partitions.
+A topic is created for the run and deleted afterwards.";
 
-/// How long each message is tried unless --timeout says otherwise.
+/// Delivery timeout of each message, unless --timeout is given.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Options of `bench publish`.
 #[derive(Clone, Debug, Args)]
 pub struct PublishArgs {
-    /// The topic to create for the run, and to delete after it [default: a name of its own]
+    /// Topic to create for the run and delete afterwards [default: a generated name]
     #[arg(long)]
     topic: Option<String>,
-    /// Partitions of the topic
+    /// Number of partitions
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..))]
     partitions: u32,
-    /// Copies of each partition; 0: three, or as many as there are nodes
+    /// Replicas per partition; 0 means 3, or the number of nodes if fewer
     #[arg(long, default_value_t = 0)]
     replication: u32,
-    /// Producers that send at the same time
+    /// Number of concurrent producers
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=1024))]
     producers: u32,
-    /// Random, incompressible messages of this size
+    /// Size of each random, incompressible message
     #[arg(long, default_value = "1KiB", value_name = "BYTES", value_parser = units::size)]
     size: usize,
-    /// Publish the lines of this file instead, over and over
+    /// Publish the lines of this file repeatedly instead of random messages
     #[arg(long, value_name = "FILE", conflicts_with = "size")]
     file: Option<PathBuf>,
-    /// Give each message one of so many keys, at random, and so spread them over all partitions
+    /// Give each message one of this many keys at random, which spreads messages over all partitions
     #[arg(long, value_name = "KEYS", value_parser = clap::value_parser!(u32).range(1..))]
     keys: Option<u32>,
-    /// The compression [default: none for random messages, lz4 for lines]
+    /// Compression codec [default: none for random messages, lz4 for --file]
     #[arg(long, value_enum)]
     codec: Option<CodecArg>,
-    /// Messages a second over all producers, or max
+    /// Total messages per second, or max
     #[arg(long, default_value = "max", value_parser = units::rate)]
     rate: Rate,
-    /// Messages of each producer that may be unanswered [default: what --buffer holds]
+    /// Maximum unacked messages per producer [default: limited by --buffer]
     #[arg(long, value_name = "MESSAGES", value_parser = clap::value_parser!(u32).range(1..))]
     in_flight: Option<u32>,
-    /// Bytes of unanswered messages that a producer may hold [default: 128 KiB a partition, 32 to 128 MiB]
+    /// Maximum unacked bytes per producer [default: 128 KiB per partition, between 32 and 128 MiB]
     #[arg(long, value_name = "BYTES", value_parser = units::size)]
     buffer: Option<usize>,
-    /// Bytes of messages in a batch
+    /// Maximum batch size
     #[arg(long, default_value = "512KiB", value_name = "BYTES", value_parser = units::size)]
     batch: usize,
-    /// How long a message may wait for others before its batch goes
+    /// How long a batch waits for more messages before it is sent
     #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = period)]
     linger: Duration,
-    /// Time before anything counts
+    /// Warm-up time before the measurement starts
     #[arg(long, default_value = "3s", value_name = "DURATION", value_parser = period)]
     warm_up: Duration,
-    /// Time that counts
+    /// Length of the measurement
     #[arg(long, default_value = "15s", value_name = "DURATION", value_parser = period)]
     duration: Duration,
     /// Read every message back and compare it with what was acknowledged
     #[arg(long, conflicts_with = "retention")]
     verify: bool,
-    /// Keep no more than this of each partition, so that long runs do not fill the disk
+    /// Retention size per partition, so that long runs do not fill the disk
     #[arg(long, value_name = "BYTES", value_parser = units::size)]
     retention: Option<usize>,
     /// Do not delete the topic
     #[arg(long)]
     keep: bool,
-    /// Publish to a topic that is there already, and leave it
+    /// Publish to an existing topic and do not delete it
     #[arg(long, requires = "topic")]
     #[arg(conflicts_with_all = ["partitions", "replication", "retention", "verify", "keep"])]
     existing: bool,
-    /// What random messages are made from
+    /// Seed for the random messages
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
 
-/// A compression by name.
+/// A compression codec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 enum CodecArg {
@@ -122,7 +122,7 @@ pub(crate) async fn run(mut args: PublishArgs, global: &GlobalArgs) -> Result<()
         None => Bodies::Random { seed: args.seed, size: args.size },
     };
     let client = global.connect().await?;
-    let topic = args.topic.clone().unwrap_or_else(own_name);
+    let topic = args.topic.clone().unwrap_or_else(unique_topic_name);
     if args.existing {
         args.partitions = client.admin().get_topic(&topic).await?.partitions.len() as u32;
     } else {
@@ -148,7 +148,7 @@ pub(crate) async fn run(mut args: PublishArgs, global: &GlobalArgs) -> Result<()
     }
     let report = outcome?;
     table::print(global.output, &report.table(), &report)?;
-    report.judge()
+    report.check_passed()
 }
 
 async fn measure(
@@ -221,13 +221,13 @@ impl PublishArgs {
     }
 }
 
-/// A name that no other run has.
-pub(crate) fn own_name() -> String {
+/// Generates a topic name that is unique to this run.
+pub(crate) fn unique_topic_name() -> String {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     format!("bench-{:x}-{:x}", since.as_millis(), std::process::id())
 }
 
-/// The seconds of the run; drawn only where a person watches.
+/// A progress bar over the seconds of the run, drawn only on a terminal.
 pub(crate) fn progress(takes: Duration) -> ProgressBar {
     let bar = ProgressBar::new(takes.as_secs().max(1));
     let style = ProgressStyle::with_template("measuring {bar:40} {pos}/{len} s");

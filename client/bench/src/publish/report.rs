@@ -1,4 +1,4 @@
-//! What a run came to.
+//! The report of `bench publish`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -14,35 +14,35 @@ use crate::latency::Percentiles;
 use crate::table::Table;
 use crate::units::Rate;
 
-/// The report of one run. Rates and bytes are those of bodies, within the time that counts.
+/// The report of one run. Rates count message bodies within the measurement window.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     topic: String,
     messages: String,
     codec: CodecArg,
     partitions: u32,
-    /// How many keys the messages have; absent: none.
+    /// Number of distinct keys, if the messages have keys.
     keys: Option<u32>,
     producers: u32,
-    /// Messages a second asked for; absent: as many as the cluster takes.
+    /// Target messages per second. `None` means the maximum rate.
     rate: Option<f64>,
     in_flight: Option<u32>,
-    /// Of each producer; absent: as the SDK does.
+    /// Buffer size per producer. `None` means the SDK's default.
     buffer_bytes: Option<usize>,
     batch_bytes: usize,
     warm_up_s: f64,
     duration_s: f64,
     messages_per_s: f64,
     mb_per_s: f64,
-    /// `intended`: from when a message was due. `service`: from the call that sent it.
+    /// `intended`: from a message's scheduled send time. `service`: from the send call.
     latency_from: &'static str,
     latency: Percentiles,
-    /// Of the whole run, warm-up included.
+    /// This and the following counts cover the whole run, including the warm-up.
     sent: u64,
     acked: u64,
     duplicates: u64,
     errors: BTreeMap<&'static str, u64>,
-    /// How long after the end the last answer came.
+    /// Seconds from the end of the run to the last outcome.
     last_answer_s: f64,
     verified: Option<Verified>,
 }
@@ -94,10 +94,7 @@ impl Report {
         let mut table = Table::default();
         let rate = self.rate.map_or("max".to_string(), |rate| format!("{rate:.0} messages/s"));
         table.row("messages", format!("{}, codec {:?}", self.messages, self.codec).to_lowercase());
-        table.row(
-            "asked for",
-            format!("{rate}, {} producers, {} partitions", self.producers, self.partitions),
-        );
+        table.row("target", format!("{rate}, {} producers, {} partitions", self.producers, self.partitions));
         table.row(
             "throughput",
             format!(
@@ -106,13 +103,13 @@ impl Report {
             ),
         );
         let from = match self.latency_from {
-            "intended" => "latency from the intended send",
+            "intended" => "latency from scheduled send",
             _ => "service latency",
         };
-        table.row(from, self.latency.in_words());
+        table.row(from, self.latency.summary());
         let duplicates = match self.duplicates {
             0 => String::new(),
-            some => format!(", {some} of them resent without effect"),
+            some => format!(", {some} duplicates discarded"),
         };
         table.row("acknowledged", format!("{} of {} sent{duplicates}", self.acked, self.sent));
         for (reason, count) in &self.errors {
@@ -123,14 +120,14 @@ impl Report {
             table.row(
                 "read back",
                 format!(
-                    "{verdict}: {} of {} acknowledged are right, in {:.1} s",
+                    "{verdict}: {} of {} acknowledged messages match, in {:.1} s",
                     found.right, self.acked, found.seconds
                 ),
             );
             table.row(
                 "",
                 format!(
-                    "lost {}, wrong {}, doubly acknowledged {}, gaps {}, without ack {}",
+                    "lost {}, wrong {}, offsets acked twice {}, gaps {}, stored without ack {}",
                     found.lost, found.wrong, found.overlapping, found.gaps, found.unclaimed
                 ),
             );
@@ -138,14 +135,17 @@ impl Report {
         table
     }
 
-    /// Whether one can be content: no error, and all there.
-    pub(super) fn judge(&self) -> Result<(), BenchError> {
+    /// Fails if verification failed or any message was not acknowledged.
+    pub(super) fn check_passed(&self) -> Result<(), BenchError> {
+        let topic = &self.topic;
         let failed: u64 = self.errors.values().sum();
         match &self.verified {
-            Some(found) if !found.passed => {
-                Err(BenchError::Unsound("what was read back is not what was acknowledged".into()))
+            Some(found) if !found.passed => Err(BenchError::Unsound(format!(
+                "the data in topic {topic} differs from what was acknowledged"
+            ))),
+            _ if failed > 0 => {
+                Err(BenchError::Unsound(format!("{failed} messages to topic {topic} were not acknowledged")))
             }
-            _ if failed > 0 => Err(BenchError::Unsound(format!("{failed} messages were not acknowledged"))),
             _ => Ok(()),
         }
     }

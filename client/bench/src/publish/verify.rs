@@ -1,4 +1,4 @@
-//! Reading everything back: each acknowledged message is where its ack said, once, byte for byte.
+//! Reads the topic back and verifies that each acked message is stored once, unchanged, at its acked offset.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -8,29 +8,29 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 
 use super::bodies::Bodies;
-use super::ledger::{Acked, Ledger};
+use super::ledger::{AckedRun, Ledger};
 use crate::BenchError;
 
-/// What reading back found.
+/// The result of verification.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Verified {
     /// Messages read.
     pub(crate) read: u64,
-    /// Acknowledged messages that were where their acks said.
+    /// Acked messages found unchanged at their offset.
     pub(crate) right: u64,
-    /// Acknowledged, and not there.
+    /// Acked messages that are missing.
     pub(crate) lost: u64,
-    /// There, with other bytes.
+    /// Acked messages whose stored body differs.
     pub(crate) wrong: u64,
-    /// Two messages acknowledged at one offset.
+    /// Offsets at which two messages were acked.
     pub(crate) overlapping: u64,
-    /// Read without an ack. Fine as long as no more messages were left without an answer.
+    /// Stored messages without an ack. Allowed up to the number of failed publishes.
     pub(crate) unclaimed: u64,
-    /// Offsets left out, or read twice.
+    /// Breaks in the offset sequence: offsets that were skipped or read twice.
     pub(crate) gaps: u64,
-    /// How long it took.
+    /// Duration of the verification.
     pub(crate) seconds: f64,
-    /// All is as it was acknowledged.
+    /// Whether the stored data matches the acks.
     pub(crate) passed: bool,
 }
 
@@ -84,15 +84,15 @@ async fn read(
 
 /// Walks the acked runs of a partition and its records side by side.
 struct Check {
-    runs: std::vec::IntoIter<Acked>,
-    run: Option<Acked>,
+    runs: std::vec::IntoIter<AckedRun>,
+    run: Option<AckedRun>,
     next: u64,
     found: Verified,
 }
 
 impl Check {
-    fn new(runs: Vec<Acked>) -> Self {
-        let overlap = |pair: &[Acked]| (pair[0].offset + pair[0].count).saturating_sub(pair[1].offset);
+    fn new(runs: Vec<AckedRun>) -> Self {
+        let overlap = |pair: &[AckedRun]| (pair[0].offset + pair[0].count).saturating_sub(pair[1].offset);
         let overlapping = runs.windows(2).map(overlap).sum();
         let mut runs = runs.into_iter();
         let run = runs.next();
@@ -133,8 +133,9 @@ mod tests {
     const BODIES: Bodies = Bodies::Random { seed: 3, size: 16 };
 
     /// Two producers' messages in one partition: offsets 0 to 9 and 10 to 14.
-    fn claimed() -> Vec<Acked> {
-        let run = |offset, producer, counter, count| Acked { partition: 0, offset, producer, counter, count };
+    fn claimed() -> Vec<AckedRun> {
+        let run =
+            |offset, producer, counter, count| AckedRun { partition: 0, offset, producer, counter, count };
         vec![run(0, 0, 0, 10), run(10, 1, 7, 5)]
     }
 
@@ -147,27 +148,27 @@ mod tests {
         (0..15).map(|at| (at, if at < 10 { of(0, at as usize) } else { of(1, at as usize - 3) })).collect()
     }
 
-    fn checked(claimed: Vec<Acked>, stored: &[(u64, Vec<u8>)]) -> Verified {
+    fn checked(claimed: Vec<AckedRun>, stored: &[(u64, Vec<u8>)]) -> Verified {
         let mut check = Check::new(claimed);
         stored.iter().for_each(|(offset, body)| check.record(*offset, body, &BODIES));
         check.finish()
     }
 
     #[test]
-    fn what_was_acked_and_is_there_is_right() {
+    fn stored_acked_messages_pass() {
         let found = checked(claimed(), &stored());
         assert_eq!((found.read, found.right, found.unclaimed), (15, 15, 0));
         assert_eq!(found.lost + found.wrong + found.gaps + found.overlapping, 0);
     }
 
     #[test]
-    fn what_is_missing_at_the_end_is_lost() {
+    fn missing_tail_counts_as_lost() {
         assert_eq!(checked(claimed(), &stored()[..12]).lost, 3);
         assert_eq!(checked(claimed(), &[]).lost, 15);
     }
 
     #[test]
-    fn other_bytes_are_wrong() {
+    fn altered_body_counts_as_wrong() {
         let mut stored = stored();
         stored[4].1[3] ^= 1;
         let found = checked(claimed(), &stored);
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_is_a_gap_and_what_was_in_it_is_lost() {
+    fn missing_range_counts_as_gap_and_loss() {
         for hole in [4..5, 0..3, 2..12, 8..10, 10..13] {
             let mut stored = stored();
             stored.drain(hole.clone());
@@ -185,14 +186,14 @@ mod tests {
     }
 
     #[test]
-    fn a_second_copy_is_unclaimed() {
+    fn stored_duplicate_counts_as_unclaimed() {
         let mut stored = stored();
         stored.push((15, stored[0].1.clone()));
         assert_eq!(checked(claimed(), &stored).unclaimed, 1);
     }
 
     #[test]
-    fn two_acks_for_one_offset_are_seen() {
+    fn two_acks_for_one_offset_count_as_overlap() {
         let mut claims = claimed();
         claims[1].offset = 8;
         let found = checked(claims, &stored());

@@ -1,4 +1,4 @@
-//! `meridian geo audit`: whether regions have the same, and disks what was written.
+//! `meridian geo audit`: compares logs between regions and checks local replicas for corruption.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,31 +16,31 @@ use crate::{Console, Failure, GlobalArgs, units};
 /// Options of `geo audit`.
 #[derive(Clone, Debug, Args)]
 pub struct AuditArgs {
-    /// Topics to look at [default: every one whose namespace replicates]
+    /// Topics to audit [default: all topics of replicated namespaces]
     topics: Vec<String>,
-    /// Regions to compare with [default: each one that the topic's namespace replicates to and that there is a link to]
+    /// Region to compare with; repeatable [default: all linked regions that the namespace replicates to]
     #[arg(long, value_name = "REGION", value_parser = region)]
     region: Vec<Region>,
-    /// Also read every copy of this region from its disk, and find bytes that are not what was written
+    /// Also read every local replica from disk and check it for corruption
     #[arg(long)]
     scrub: bool,
 }
 
-/// One line of the result.
+/// One row of the result.
 struct Finding {
     topic: String,
     partition: u32,
     origin: String,
-    beside: String,
+    compared_with: String,
     verdict: String,
-    /// `None`: nobody could say.
+    /// Whether the log differs or is corrupt. `None` if it could not be compared.
     wrong: Option<bool>,
     json: Value,
 }
 
-/// What is read of disks, in sum.
+/// Totals of the data that `--scrub` read.
 #[derive(Default)]
-struct Read {
+struct ScrubTotals {
     batches: u64,
     bytes: u64,
 }
@@ -55,19 +55,19 @@ pub(super) async fn run(
     let linked: Vec<Region> = admin.list_links().await?.links.into_iter().map(|link| link.region).collect();
     let topics = topics(&admin, &args.topics).await?;
     let bar = progress(&topics, console);
-    let (mut findings, mut read, mut silent) = (Vec::new(), Read::default(), BTreeSet::new());
+    let (mut findings, mut read, mut unavailable) = (Vec::new(), ScrubTotals::default(), BTreeSet::new());
     for topic in &topics {
         let name = &topic.name;
-        let goes = admin.get_namespace_regions(name.tenant(), name.namespace()).await?.regions;
+        let replicates_to = admin.get_namespace_regions(name.tenant(), name.namespace()).await?.regions;
         let wanted = |region: &&Region| match args.region.is_empty() {
-            true => goes.contains(region),
+            true => replicates_to.contains(region),
             false => args.region.contains(region),
         };
         let with: Vec<&Region> = linked.iter().filter(wanted).collect();
         for partition in &topic.partitions {
             let (resource, number) = (name.resource(), partition.partition);
             let mut logs = BTreeSet::from([partition.log]);
-            for region in with.iter().filter(|region| !silent.contains(*region)).collect::<Vec<_>>() {
+            for region in with.iter().filter(|region| !unavailable.contains(*region)).collect::<Vec<_>>() {
                 match admin.compare_logs(&resource, number, region).await {
                     Ok(found) => {
                         logs.extend(found.iter().map(|log| log.log));
@@ -75,8 +75,8 @@ pub(super) async fn run(
                     }
                     Err(error) => {
                         findings.push(not_compared(name.topic(), number, region, &error));
-                        // Asked once: each question to a region that is away takes long.
-                        silent.extend(error.is_unavailable().then_some(*region));
+                        // Skip this region from now on: each call to an unavailable region takes long.
+                        unavailable.extend(error.is_unavailable().then_some(*region));
                     }
                 }
             }
@@ -90,10 +90,10 @@ pub(super) async fn run(
         }
     }
     bar.finish_and_clear();
-    tell(&findings, args.scrub.then_some(&read), global, console)
+    report(&findings, args.scrub.then_some(&read), global, console)
 }
 
-/// The named ones, or all whose messages go elsewhere.
+/// The named topics or, if none is named, all topics of replicated namespaces.
 async fn topics(admin: &Admin, named: &[String]) -> Result<Vec<TopicInfo>, Failure> {
     let mut topics = Vec::new();
     for topic in named {
@@ -112,7 +112,7 @@ async fn topics(admin: &Admin, named: &[String]) -> Result<Vec<TopicInfo>, Failu
 }
 
 fn progress(topics: &[TopicInfo], console: &Console) -> ProgressBar {
-    if !console.watched {
+    if !console.is_terminal {
         return ProgressBar::hidden();
     }
     let partitions = topics.iter().map(|topic| topic.partitions.len() as u64).sum();
@@ -123,13 +123,13 @@ fn progress(topics: &[TopicInfo], console: &Console) -> ProgressBar {
     bar
 }
 
-/// Reads a copy from one end to the other. What is wrong with it.
+/// Scrubs one replica of a log from start to end. Returns a description of the corruption, if any.
 async fn scrub(
     admin: &Admin,
     (topic, partition): (&str, u32),
     log: LogId,
     node: NodeId,
-    read: &mut Read,
+    read: &mut ScrubTotals,
 ) -> Result<Option<String>, Failure> {
     let mut from = Offset(0);
     loop {
@@ -143,13 +143,13 @@ async fn scrub(
     }
 }
 
-fn compared(topic: &str, partition: u32, beside: &Region, log: &ComparedLog) -> Finding {
+fn compared(topic: &str, partition: u32, compared_with: &Region, log: &ComparedLog) -> Finding {
     let (verdict, word) = match (log.end_there, log.differs_at) {
         (_, Some(at)) => {
             let after = log.same_to.unwrap_or(Offset(0));
             (format!("DIFFERS between offset {} and {}", after.0, at.0), "differs")
         }
-        (None, None) => ("nothing of it is there".into(), "absent"),
+        (None, None) => ("absent in that region".into(), "absent"),
         (Some(there), None) if there < log.end_here => {
             (format!("same, {} behind", log.end_here.0 - there.0), "same")
         }
@@ -160,20 +160,20 @@ fn compared(topic: &str, partition: u32, beside: &Region, log: &ComparedLog) -> 
     };
     let unverified = match log.unverified {
         0 => String::new(),
-        count => format!(", {count} offsets taken without proof"),
+        count => format!(", {count} offsets not verified"),
     };
     Finding {
         topic: topic.into(),
         partition,
         origin: log.origin.clone(),
-        beside: beside.to_string(),
+        compared_with: compared_with.to_string(),
         verdict: verdict + &unverified,
         wrong: Some(log.differs_at.is_some()),
         json: json!({
             "topic": topic,
             "partition": partition,
             "origin": log.origin,
-            "region": beside.name(),
+            "region": compared_with.name(),
             "verdict": word,
             "end_here": log.end_here.0,
             "end_there": log.end_there.map(|end| end.0),
@@ -184,12 +184,12 @@ fn compared(topic: &str, partition: u32, beside: &Region, log: &ComparedLog) -> 
     }
 }
 
-fn not_compared(topic: &str, partition: u32, beside: &Region, error: &Error) -> Finding {
-    let rest = if error.is_unavailable() { "; nothing more is asked there" } else { "" };
+fn not_compared(topic: &str, partition: u32, compared_with: &Region, error: &Error) -> Finding {
+    let rest = if error.is_unavailable() { "; this region is skipped from here on" } else { "" };
     let json = json!({
         "topic": topic,
         "partition": partition,
-        "region": beside.name(),
+        "region": compared_with.name(),
         "verdict": "not_compared",
         "detail": error.to_string(),
     });
@@ -197,7 +197,7 @@ fn not_compared(topic: &str, partition: u32, beside: &Region, error: &Error) -> 
         topic: topic.into(),
         partition,
         origin: "-".into(),
-        beside: beside.to_string(),
+        compared_with: compared_with.to_string(),
         verdict: format!("NOT COMPARED: {error}{rest}"),
         wrong: None,
         json,
@@ -213,36 +213,41 @@ fn damaged((topic, partition): (&str, u32), (log, node): (LogId, NodeId), why: S
         "verdict": "damaged",
         "detail": why,
     });
-    let beside = format!("disk of node {}", node.0);
+    let compared_with = format!("disk of node {}", node.0);
     let verdict = format!("DAMAGED: {why}");
     let (topic, origin, wrong) = (topic.into(), log.to_string(), Some(true));
-    Finding { topic, partition, origin, beside, verdict, wrong, json }
+    Finding { topic, partition, origin, compared_with, verdict, wrong, json }
 }
 
-fn tell(
+fn report(
     findings: &[Finding],
-    read: Option<&Read>,
+    read: Option<&ScrubTotals>,
     global: &GlobalArgs,
     console: &mut Console,
 ) -> Result<(), Failure> {
+    let topics_with = |wrong: Option<bool>| {
+        let matching = findings.iter().filter(|finding| finding.wrong == wrong);
+        let topics: BTreeSet<&str> = matching.map(|finding| finding.topic.as_str()).collect();
+        Vec::from_iter(topics).join(", ")
+    };
     let count = |wrong| findings.iter().filter(|finding| finding.wrong == wrong).count();
     let (wrong, unknown) = (count(Some(true)), count(None));
     let row = |finding: &Finding| {
-        let Finding { topic, partition, origin, beside, verdict, .. } = finding;
-        vec![topic.clone(), partition.to_string(), origin.clone(), beside.clone(), verdict.clone()]
+        let Finding { topic, partition, origin, compared_with, verdict, .. } = finding;
+        vec![topic.clone(), partition.to_string(), origin.clone(), compared_with.clone(), verdict.clone()]
     };
     let rows: Vec<_> = findings.iter().map(row).collect();
     let mut human = match rows.is_empty() {
-        true => "nothing to compare: no topic here goes to another region".to_owned(),
-        false => render(&["TOPIC", "PARTITION", "MESSAGES OF", "BESIDE", "RESULT"], &rows),
+        true => "nothing to compare: no topic is replicated to another region".to_owned(),
+        false => render(&["TOPIC", "PARTITION", "ORIGIN", "COMPARED WITH", "RESULT"], &rows),
     };
     let mut json = json!({
         "wrong": wrong,
         "not_compared": unknown,
         "findings": findings.iter().map(|finding| &finding.json).collect::<Vec<_>>(),
     });
-    if let Some(Read { batches, bytes }) = read {
-        human += &format!("\nread {} in {batches} batches from disks", units::human_bytes(*bytes));
+    if let Some(ScrubTotals { batches, bytes }) = read {
+        human += &format!("\nscrubbed {} in {batches} batches", units::human_bytes(*bytes));
         json["scrubbed"] = json!({ "batches": batches, "bytes": bytes });
     }
     console.result(global.output, &human, &json)?;
@@ -250,12 +255,12 @@ fn tell(
     match (wrong, unknown) {
         (0, 0) => Ok(()),
         (0, _) => Err(Failure::local(
-            "not every region could be compared",
-            "ask again once those that are named answer, or leave them out with --region",
+            format!("could not compare with every region (topics: {})", topics_with(None)),
+            "retry when the regions in the report are reachable, or select the others with --region",
         )),
         _ => Err(Failure::local(
-            format!("{wrong} of the logs are not what they should be"),
-            "see \"When regions differ\" in the guide about regions",
+            format!("{wrong} logs differ or are corrupt (topics: {})", topics_with(Some(true))),
+            "see \"When regions differ\" in docs/regions.md",
         )),
     }
 }

@@ -9,10 +9,10 @@ use super::region;
 use crate::table::render;
 use crate::{Console, Failure, GlobalArgs, units};
 
-/// Of which region it is said.
+/// Options of `geo failover` and `geo failback`.
 #[derive(Clone, Debug, Args)]
 pub struct OtherRegion {
-    /// The other region
+    /// Name of the remote region
     #[arg(value_parser = region)]
     region: Region,
 }
@@ -36,8 +36,8 @@ pub(super) async fn back(
     let region = args.region;
     client.admin().fail_back(&region).await?;
     let text = format!(
-        "{region} is waited for again. Consumers and homes stay here: move them with `meridian subscription takeover` \
-         and `meridian geo home move`"
+        "waiting for region {region} again. Subscriptions and tenant homes stay here; move them with \
+         `meridian subscription takeover` and `meridian geo home move`"
     );
     Ok(console.result(global.output, &text, &json!({ "region": region.name(), "lost": false }))?)
 }
@@ -45,21 +45,22 @@ pub(super) async fn back(
 fn describe(region: &Region, done: &FailedOver) -> String {
     let missing: u64 = done.tail.iter().map(LostTail::messages).sum();
     let bytes: u64 = done.tail.iter().map(|tail| tail.bytes).sum();
-    let mut text = format!("{region} is not waited for any longer\n");
+    let mut text = format!("no longer waiting for region {region}\n");
     text += &match done.tail.iter().map(|tail| tail.silent).max() {
         None => format!(
-            "no node here has heard of what is published there since it started: all of it is unknown until {region} is back"
+            "no local node has had a report from {region} since it started, \
+             so the number of missing messages is unknown until {region} returns"
         ),
         Some(silent) => format!(
-            "{missing} messages that were published there are known to be missing here, about {}; what was published in the \
-             last {} is not known. All of it comes once {region} is back",
+            "{missing} messages (about {}) published in {region} are known to be missing here, and anything \
+             published in the last {} is unknown. They will be replicated when {region} returns",
             units::human_bytes(bytes),
             units::human_age(silent.as_secs() * 1_000),
         ),
     };
     if !done.tail.is_empty() && !done.unheard.is_empty() {
         text += &format!(
-            "\nof {} more partitions nothing is known: no node here has heard of them since it started",
+            "\nthe lag of {} more partitions is unknown: no local node has had a report on them since it started",
             done.unheard.len()
         );
     }
@@ -72,17 +73,17 @@ fn describe(region: &Region, done: &FailedOver) -> String {
     let rows: Vec<_> = done.tail.iter().filter(|tail| tail.messages() > 0).map(row).collect();
     if !rows.is_empty() {
         text += "\n";
-        text += &render(&["TOPIC", "PARTITION", "MISSING", "BYTES", "TIME", "UNKNOWN SINCE"], &rows);
+        text += &render(&["TOPIC", "PARTITION", "MISSING", "BYTES", "LAG TIME", "LAST REPORT"], &rows);
     }
     for home in &done.homes {
-        text += &format!("\nwhat {} shares is decided here", home.tenant);
+        text += &format!("\nthis region is the home of tenant {}", home.tenant);
     }
     for (topic, subscription, taken) in &done.subscriptions {
         let topic = topic.rsplit('/').next().unwrap_or_default();
-        text += &format!("\nconsumers of {subscription} on {topic} go on here");
+        text += &format!("\nsubscription {subscription} of {topic} is active in this region");
         if !taken.pending_partitions.is_empty() {
             text += &format!(
-                ", but for partitions {:?}, which have no leader: run this again",
+                ", except in partitions {:?}, which have no leader: repeat the command",
                 taken.pending_partitions
             );
         }
@@ -131,9 +132,9 @@ mod tests {
 
     use super::*;
 
-    /// GEO-7: what is not known is said, also where other partitions were heard of.
+    /// GEO-7: partitions with unknown lag are reported, even if the lag of others is known.
     #[test]
-    fn partitions_that_were_never_heard_of_are_not_passed_over() {
+    fn failover_reports_partitions_with_unknown_lag() {
         let topic = || "tenants/default/namespaces/default/topics/orders".to_owned();
         let (watermark, end, silent) = (Offset(4), Offset(9), Duration::from_secs(3));
         let tail = LostTail { topic: topic(), partition: 0, watermark, end, bytes: 500, ms: 40, silent };
@@ -142,11 +143,11 @@ mod tests {
         let us = Region::parse("us").expect("a region");
         let text = describe(&us, &done);
         assert!(
-            text.contains("5 messages") && text.contains("of 2 more partitions nothing is known"),
+            text.contains("5 messages") && text.contains("the lag of 2 more partitions is unknown"),
             "{text}"
         );
         assert_eq!(to_json(&us, &done)["unheard"][1]["partition"], 2);
         let nothing = describe(&us, &FailedOver { tail: Vec::new(), ..done });
-        assert!(nothing.contains("all of it is unknown until us is back"), "{nothing}");
+        assert!(nothing.contains("unknown until us returns"), "{nothing}");
     }
 }

@@ -10,34 +10,35 @@ use super::region;
 use crate::table::render;
 use crate::{Console, Failure, GlobalArgs};
 
-/// What can be done with the homes of tenants: each is the region that decides what the tenant shares with others.
+/// The subcommands of `geo home`. A tenant's home is the region that controls its replicated metadata.
 #[derive(Clone, Debug, Subcommand)]
 pub enum HomeCommand {
-    /// Show which region decides what each tenant shares, and how much of that is known here
+    /// Show each tenant's home region, orphaned topics, and settings that cannot be applied here
     List,
-    /// Hand what a tenant shares over to another region. Say it to the present home
+    /// Hand a tenant's home over to another region. Run this in the current home
     Move {
-        /// The tenant
+        /// Tenant name
         #[arg(default_value = DEFAULT)]
         tenant: String,
-        /// The region that decides from then on
+        /// The new home region
         #[arg(long, value_name = "REGION", value_parser = region)]
         to: Region,
     },
-    /// Make this region the home because the present one is lost. What that one did not tell is orphaned when it returns
+    /// Make this region the home after the current one is lost. Topics that the old home had not replicated become
+    /// orphans when it returns
     Promote {
-        /// The tenant
+        /// Tenant name
         #[arg(default_value = DEFAULT)]
         tenant: String,
     },
-    /// Keep an orphaned topic: the home lists it from then on, in every region
+    /// Keep an orphaned topic: the home adds it and replicates it to every region
     Adopt {
-        /// Its name: TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
+        /// TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
         topic: String,
     },
     /// Delete an orphaned topic, with its messages
     Drop {
-        /// Its name: TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
+        /// TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
         topic: String,
     },
 }
@@ -58,16 +59,17 @@ pub(crate) async fn run(
             let home = admin.move_home(&tenant, &to).await?;
             let text = match home.heir {
                 Some(_) => format!(
-                    "what {tenant} shares goes from {} to {to}: nobody changes it until {to} has everything",
+                    "moving the home of tenant {tenant} from {} to {to}; \
+                     its replicated metadata cannot be changed until {to} has caught up",
                     home.home
                 ),
-                None => format!("{} decides what {tenant} shares", home.home),
+                None => format!("the home of tenant {tenant} is {}", home.home),
             };
             (text, home_json(&home))
         }
         HomeCommand::Promote { tenant } => {
             let home = admin.promote_home(&tenant).await?;
-            (format!("{} decides what {tenant} shares, in epoch {}", home.home, home.epoch), home_json(&home))
+            (format!("the home of tenant {tenant} is {}, epoch {}", home.home, home.epoch), home_json(&home))
         }
         HomeCommand::Adopt { topic } => settle(client, &topic, true).await?,
         HomeCommand::Drop { topic } => settle(client, &topic, false).await?,
@@ -78,20 +80,20 @@ pub(crate) async fn run(
 async fn settle(client: &Client, topic: &str, adopt: bool) -> Result<(String, Value), Failure> {
     let control_index = client.admin().settle_orphaned_topic(topic, adopt).await?;
     let text = match adopt {
-        true => format!("{topic} is offered to its home"),
-        false => format!("{topic} is being deleted"),
+        true => format!("offered topic {topic} to its home region"),
+        false => format!("deleting topic {topic}"),
     };
     Ok((text, json!({ "topic": topic, "adopted": adopt, "control_index": control_index })))
 }
 
 fn describe(Homes { here, homes }: &Homes) -> String {
-    let Some(here) = here else { return "this cluster is in no region".into() };
+    let Some(here) = here else { return "this cluster has no region name".into() };
     let row = |home: &HomeInfo| {
         let state = match &home.heir {
-            Some(heir) => format!("goes to {heir}"),
-            None if !home.misfits.is_empty() => "does not fit here".into(),
-            None if home.home == *here => "decides here".into(),
-            None => "followed".into(),
+            Some(heir) => format!("moving to {heir}"),
+            None if !home.misfits.is_empty() => "cannot be applied".into(),
+            None if home.home == *here => "home".into(),
+            None => "following".into(),
         };
         let (epoch, orphans) = (home.epoch.to_string(), home.orphaned_topics.len().to_string());
         vec![home.tenant.clone(), home.home.to_string(), epoch, state, orphans]

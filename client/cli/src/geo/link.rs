@@ -11,33 +11,33 @@ use super::region;
 use crate::table::render;
 use crate::{Console, Failure, GlobalArgs, units};
 
-/// What can be done with links.
+/// The subcommands of `geo link`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum LinkCommand {
     /// Add a link to another region
     Add(AddArgs),
     /// List the links of this region
     List,
-    /// Ship nothing to a region until it is resumed
+    /// Pause replication to a region
     Pause {
-        /// The other region
+        /// Name of the remote region
         #[arg(value_parser = region)]
         region: Region,
     },
-    /// Ship to a region again
+    /// Resume replication to a region
     Resume {
-        /// The other region
+        /// Name of the remote region
         #[arg(value_parser = region)]
         region: Region,
     },
-    /// Change where a region is reached, and how fast
+    /// Change a link's endpoints or bandwidth cap
     Update(UpdateArgs),
-    /// Change the tokens of a link, in three steps, each on both sides before the next: believe the new one
-    /// (--accept-token-file), show it (--token-file), believe the old one no longer (--finish)
+    /// Rotate a link's token in three steps, each on both sides before the next: accept the new token
+    /// (--accept-token-file), present it (--token-file), stop accepting the old one (--finish)
     RotateToken(RotateArgs),
-    /// Remove a link that no namespace needs
+    /// Remove a link that no namespace uses
     Remove {
-        /// The other region
+        /// Name of the remote region
         #[arg(value_parser = region)]
         region: Region,
     },
@@ -46,48 +46,48 @@ pub enum LinkCommand {
 /// Options of `geo link add`.
 #[derive(Clone, Debug, Args)]
 pub struct AddArgs {
-    /// The other region
+    /// Name of the remote region
     #[arg(value_parser = region)]
     region: Region,
-    /// HOST:PORT of one of its geo listeners; repeatable
+    /// Address of a geo listener in that region; repeatable
     #[arg(long, value_name = "HOST:PORT", required = true)]
     endpoint: Vec<String>,
-    /// A file with the token to show to it; without one, certificates must do
+    /// File with the token to present; without it, the regions authenticate by certificate
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// A file with a token to believe [default: that of --token-file]; repeatable
+    /// File with a token to accept; repeatable [default: the token of --token-file]
     #[arg(long, value_name = "FILE")]
     accept_token_file: Vec<PathBuf>,
-    /// The most to ship to it, in bytes a second, such as 50MiB, by the whole region [default: as much as there is]
+    /// Bandwidth cap in bytes per second for the whole region, such as 50MiB [default: no cap]
     #[arg(long, value_name = "BYTES/S", value_parser = units::bytes)]
     cap: Option<u64>,
-    /// What to ship of what was published before
+    /// Which existing messages to replicate
     #[arg(long, value_enum, default_value_t = FromArg::Retained)]
     from: FromArg,
-    /// Ship nothing until it is resumed
+    /// Create the link paused
     #[arg(long)]
     paused: bool,
 }
 
-/// From where on a link ships.
+/// Where replication over a new link starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum FromArg {
-    /// Everything that is kept
+    /// All retained messages
     Retained,
-    /// Nothing of it
+    /// Only messages published from now on
     Now,
 }
 
 /// Options of `geo link update`.
 #[derive(Clone, Debug, Args)]
 pub struct UpdateArgs {
-    /// The other region
+    /// Name of the remote region
     #[arg(value_parser = region)]
     region: Region,
-    /// HOST:PORT of one of its geo listeners, in place of all present ones; repeatable
+    /// Address of a geo listener in that region; repeatable; replaces all current endpoints
     #[arg(long, value_name = "HOST:PORT", required_unless_present = "cap")]
     endpoint: Vec<String>,
-    /// The most to ship to it, in bytes a second; none: as much as there is
+    /// Bandwidth cap in bytes per second, or none for no cap
     #[arg(long, value_name = "BYTES/S", value_parser = units::size)]
     cap: Option<units::Bound>,
 }
@@ -95,16 +95,16 @@ pub struct UpdateArgs {
 /// Options of `geo link rotate-token`.
 #[derive(Clone, Debug, Args)]
 pub struct RotateArgs {
-    /// The other region
+    /// Name of the remote region
     #[arg(value_parser = region)]
     region: Region,
-    /// A file with a token to believe too; of those believed so far, the newest stays
+    /// File with a new token to accept, in addition to the newest one accepted so far
     #[arg(long, value_name = "FILE", conflicts_with = "finish", required_unless_present_any = ["token_file", "finish"])]
     accept_token_file: Option<PathBuf>,
-    /// A file with the token to show from now on
+    /// File with the token to present from now on
     #[arg(long, value_name = "FILE", conflicts_with = "finish")]
     token_file: Option<PathBuf>,
-    /// Believe the newest token alone
+    /// Accept only the newest token
     #[arg(long)]
     finish: bool,
 }
@@ -120,24 +120,24 @@ pub(crate) async fn run(
     let (human, json) = match command {
         LinkCommand::Add(args) => {
             let region = args.region.clone();
-            told("added", &region, admin.add_link(new_link(args)?).await?.as_ref())
+            link_result("added", &region, admin.add_link(new_link(args)?).await?.as_ref())
         }
         LinkCommand::List => listed(&admin.list_links().await?),
         LinkCommand::Pause { region } => {
-            told("paused", &region, admin.update_link(&region, paused(true)).await?.as_ref())
+            link_result("paused", &region, admin.update_link(&region, paused(true)).await?.as_ref())
         }
         LinkCommand::Resume { region } => {
-            told("resumed", &region, admin.update_link(&region, paused(false)).await?.as_ref())
+            link_result("resumed", &region, admin.update_link(&region, paused(false)).await?.as_ref())
         }
         LinkCommand::Update(UpdateArgs { region, endpoint, cap }) => {
             let endpoints = Some(endpoint).filter(|endpoints| !endpoints.is_empty());
             let bytes_per_second = cap.map(|cap| cap.0);
             let change = LinkChange { endpoints, bytes_per_second, ..LinkChange::default() };
-            told("changed", &region, admin.update_link(&region, change).await?.as_ref())
+            link_result("updated", &region, admin.update_link(&region, change).await?.as_ref())
         }
         LinkCommand::RotateToken(args) => {
             let region = args.region.clone();
-            told("changed", &region, admin.update_link(&region, rotation(&args)?).await?.as_ref())
+            link_result("updated", &region, admin.update_link(&region, rotation(&args)?).await?.as_ref())
         }
         LinkCommand::Remove { region } => {
             let control_index = admin.remove_link(&region, None).await?;
@@ -168,14 +168,14 @@ fn rotation(args: &RotateArgs) -> Result<LinkChange, Failure> {
     let accepted = args.accept_token_file.as_ref().map(token_of).transpose()?;
     let accepted_tokens = (accepted.is_some() || args.finish).then(|| AcceptedTokens {
         tokens: accepted.into_iter().collect(),
-        // At the end it alone stays.
+        // With `--finish` no token is added, so only the newest remains.
         keep_newest: true,
     });
     let token = args.token_file.as_ref().map(token_of).transpose()?;
     Ok(LinkChange { token, accepted_tokens, ..LinkChange::default() })
 }
 
-/// The token in a file, without the space around it.
+/// Reads a token from a file and trims surrounding whitespace.
 fn token_of(file: &PathBuf) -> Result<LinkToken, Failure> {
     let path = file.display();
     let read = std::fs::read_to_string(file).map_err(|error| {
@@ -190,12 +190,12 @@ fn token_of(file: &PathBuf) -> Result<LinkToken, Failure> {
     }
 }
 
-fn told(what: &str, region: &Region, link: Option<&LinkInfo>) -> (String, Value) {
+fn link_result(what: &str, region: &Region, link: Option<&LinkInfo>) -> (String, Value) {
     match link {
         Some(link) => (format!("{what} the link to {region}: {}", describe(link)), to_json(link)),
         None => {
             let json = json!({ "region": region.name(), "removed": true });
-            (format!("{what} the link to {region}, and somebody else removed it since"), json)
+            (format!("{what} the link to {region}, but it has since been removed"), json)
         }
     }
 }
@@ -206,7 +206,7 @@ fn listed(Links { here, links }: &Links) -> (String, Value) {
         "links": links.iter().map(to_json).collect::<Vec<_>>(),
     });
     let Some(here) = here else {
-        return ("this cluster is no region: say `region` under `[geo]` on each node".into(), json);
+        return ("this cluster has no region name: set `region` under `[geo]` on each node".into(), json);
     };
     let rows: Vec<Vec<String>> = links
         .iter()
@@ -215,16 +215,16 @@ fn listed(Links { here, links }: &Links) -> (String, Value) {
                 .bytes_per_second
                 .map_or_else(|| "-".into(), |bytes| format!("{}/s", units::human_bytes(bytes)));
             let state = match (link.lost_since, link.paused) {
-                (Some(_), _) => "given up",
+                (Some(_), _) => "failed over",
                 (None, true) => "paused",
-                (None, false) => "on",
+                (None, false) => "enabled",
             };
             vec![
                 link.region.to_string(),
                 state.into(),
                 cap,
-                shows(link),
-                began(link),
+                tokens_text(link),
+                start_text(link),
                 link.endpoints.join(","),
             ]
         })
@@ -233,12 +233,12 @@ fn listed(Links { here, links }: &Links) -> (String, Value) {
     (format!("this region is {here}\n{table}"), json)
 }
 
-fn shows(link: &LinkInfo) -> String {
-    let shown = if link.shows_token { "shows one" } else { "shows none" };
-    format!("{shown}, believes {}", link.accepted_tokens)
+fn tokens_text(link: &LinkInfo) -> String {
+    let presented = if link.shows_token { "presents a token" } else { "presents no token" };
+    format!("{presented}, accepts {}", link.accepted_tokens)
 }
 
-fn began(link: &LinkInfo) -> String {
+fn start_text(link: &LinkInfo) -> String {
     match link.ship_from {
         ShipFrom::Retained => "retained".into(),
         ShipFrom::Time(time) => format!("{}ms", time.0),
@@ -249,9 +249,14 @@ fn describe(link: &LinkInfo) -> String {
     let state = if link.paused { "paused, " } else { "" };
     let cap = link
         .bytes_per_second
-        .map(|bytes| format!("at most {}/s, ", units::human_bytes(bytes)))
+        .map(|bytes| format!("cap {}/s, ", units::human_bytes(bytes)))
         .unwrap_or_default();
-    format!("{state}{cap}from {}, {}, at {}", began(link), shows(link), link.endpoints.join(","))
+    format!(
+        "{state}{cap}from {}, {}, endpoints {}",
+        start_text(link),
+        tokens_text(link),
+        link.endpoints.join(",")
+    )
 }
 
 fn to_json(link: &LinkInfo) -> Value {

@@ -1,4 +1,4 @@
-//! `meridian geo`: links to other regions, by which regions messages go, and which region decides what is shared.
+//! `meridian geo`: links, routes, home regions, failover and audits.
 
 mod audit;
 mod failover;
@@ -12,26 +12,26 @@ use meridian_sdk::{Client, Region};
 
 use crate::{Console, Failure, GlobalArgs};
 
-/// What can be said of other regions
+/// The subcommands of `geo`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum GeoCommand {
-    /// Add, list, change, pause, resume and remove links to other regions
+    /// Add, list, update, pause, resume and remove links to other regions
     #[command(subcommand)]
     Link(link::LinkCommand),
-    /// Show and set by which regions messages go
+    /// Show or set the routes that messages take between regions
     #[command(subcommand)]
     Route(route::RouteCommand),
-    /// Show and change which region decides what a tenant shares
+    /// Show or change the home region of a tenant
     #[command(subcommand)]
     Home(home::HomeCommand),
-    /// Go on without a region that is lost: say what of it is missing here, wait for it no longer, let its consumers go on
-    /// here. What is missing comes once it is back
+    /// Continue without a lost region: report its missing messages, stop waiting for it, and take over its tenant homes
+    /// and replicated subscriptions. The missing messages arrive if it returns
     Failover(failover::OtherRegion),
-    /// Wait for a region again that was given up
+    /// Undo a failover: wait for the region again
     Failback(failover::OtherRegion),
-    /// Compare what this region and others have stored, without moving a message; find where they part
+    /// Compare this region's logs with other regions by hash, and report where they diverge
     Audit(audit::AuditArgs),
-    /// Show how links stand: what they do, why they do not, how far other regions are behind
+    /// Show the state and replication lag of each link
     Status(status::StatusArgs),
 }
 
@@ -52,16 +52,16 @@ pub(crate) async fn run(
     }
 }
 
-/// A region by name.
+/// Parses a region name.
 pub(crate) fn region(name: &str) -> Result<Region, String> {
-    let why = "is no region: up to 128 letters, digits, `-`, `_` and `.`";
+    let why = "is not a valid region name: use up to 128 letters, digits, `-`, `_` and `.`";
     Region::parse(name.trim()).ok_or_else(|| format!("{name:?} {why}"))
 }
 
-/// `CENTRE:R,R`.
+/// Parses `REGION:R,R`: one region, and the regions connected to it.
 fn around(text: &str) -> Result<(Region, Vec<Region>), String> {
     let (centre, others) =
-        text.split_once(':').ok_or("name one region, a colon, and the others: us:eu,ap".to_owned())?;
+        text.split_once(':').ok_or("expected REGION:REGION,REGION, such as us:eu,ap".to_owned())?;
     let others = others.split(',').map(region).collect::<Result<_, _>>()?;
     Ok((region(centre)?, others))
 }
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_region_and_those_around_it() {
+    fn centre_and_other_regions_are_parsed() {
         let named = |name: &str| region(name).expect("a region");
         assert_eq!(around("us:eu,ap"), Ok((named("us"), vec![named("eu"), named("ap")])));
         for bad in ["us", "us:", ":eu", "us:eu,,ap", "u s:eu"] {

@@ -9,12 +9,12 @@ use super::{around, region};
 use crate::table::render;
 use crate::{Console, Failure, GlobalArgs};
 
-/// What can be done with routes.
+/// The subcommands of `geo route`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum RouteCommand {
-    /// Show by which regions messages go
+    /// Show the route table
     Show,
-    /// Say by which regions messages go: the same in every region, under the same epoch
+    /// Set the route table. Set the same table with the same epoch in every region
     Set(SetArgs),
 }
 
@@ -23,25 +23,25 @@ pub enum RouteCommand {
 pub struct SetArgs {
     #[command(flatten)]
     shape: ShapeArgs,
-    /// Above the one in force, which `geo route show` tells
+    /// Epoch of the new table; must be greater than the current one, shown by `geo route show`
     #[arg(long)]
     epoch: u64,
 }
 
-/// One of them.
+/// The topology. Exactly one option is required.
 #[derive(Clone, Debug, Args)]
 #[group(required = true, multiple = false)]
 struct ShapeArgs {
-    /// Each region ships to each other one
+    /// Every region replicates directly to every other
     #[arg(long, value_name = "R,R,R", value_delimiter = ',', value_parser = region)]
     mesh: Vec<Region>,
-    /// Everything passes the centre
+    /// All messages pass through the centre region
     #[arg(long, value_name = "CENTRE:R,R", value_parser = around)]
     star: Option<(Region, Vec<Region>)>,
-    /// Each region ships to its neighbours
+    /// Each region replicates to its neighbours in the list
     #[arg(long, value_name = "R,R,R", value_delimiter = ',', value_parser = region)]
     chain: Vec<Region>,
-    /// Many regions ship to one, which ships to none
+    /// The other regions replicate to the sink, which replicates to none
     #[arg(long, value_name = "SINK:R,R", value_parser = around)]
     aggregate: Option<(Region, Vec<Region>)>,
 }
@@ -73,13 +73,13 @@ pub(crate) async fn run(
 
 fn describe(RoutesInfo { epoch, full_mesh, legs }: &RoutesInfo) -> String {
     if *full_mesh {
-        return format!("route epoch {epoch}: each region ships to each one that it is linked with");
+        return format!("route epoch {epoch}: full mesh, each region replicates to every linked region");
     }
     let row = |leg: &meridian_sdk::admin::RouteLeg| {
         [&leg.origin, &leg.destination, &leg.upstream].map(ToString::to_string).to_vec()
     };
     let rows: Vec<_> = legs.iter().map(row).collect();
-    format!("route epoch {epoch}\n{}", render(&["MESSAGES OF", "TO", "SHIPPED BY"], &rows))
+    format!("route epoch {epoch}\n{}", render(&["ORIGIN", "TO", "SENT BY"], &rows))
 }
 
 fn to_json(RoutesInfo { epoch, full_mesh, legs }: &RoutesInfo) -> Value {

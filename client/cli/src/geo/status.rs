@@ -1,4 +1,4 @@
-//! `meridian geo status`: how links stand, over all nodes.
+//! `meridian geo status`: the state and lag of each link, aggregated over all nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,17 +17,17 @@ pub struct StatusArgs {
     /// Show each topic and partition
     #[arg(long)]
     partitions: bool,
-    /// Show it again and again, every so often, such as 2s
+    /// Refresh at this interval, such as 2s
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     watch: Option<Duration>,
 }
 
-/// All nodes' parts of one link.
-struct Whole<'a> {
+/// One link as reported by all nodes.
+struct LinkSummary<'a> {
     parts: Vec<(u64, &'a NodeLink)>,
 }
 
-impl<'a> Whole<'a> {
+impl<'a> LinkSummary<'a> {
     fn logs(&self) -> impl Iterator<Item = (&'a NodeLink, &'a LinkedLog)> {
         self.parts.iter().flat_map(|(_, link)| link.logs.iter().map(move |log| (*link, log)))
     }
@@ -48,7 +48,7 @@ impl<'a> Whole<'a> {
         self.parts.iter().map(|(_, link)| of(link)).sum()
     }
 
-    /// What is worst: a node without anything to ship says little.
+    /// The worst state on any node, because a node with nothing to send may not notice a problem.
     fn state(&self) -> String {
         let worst = self.parts.iter().map(|(_, link)| *link).max_by_key(|link| match link.state {
             "diverged" => 5,
@@ -69,52 +69,53 @@ impl<'a> Whole<'a> {
     }
 }
 
-fn wholes(status: &GeoStatus) -> BTreeMap<&str, Whole<'_>> {
-    let mut wholes: BTreeMap<&str, Whole<'_>> = BTreeMap::new();
+fn summaries(status: &GeoStatus) -> BTreeMap<&str, LinkSummary<'_>> {
+    let mut summaries: BTreeMap<&str, LinkSummary<'_>> = BTreeMap::new();
     for (node, links) in &status.nodes {
         for link in &links.links {
-            let whole = wholes.entry(link.region.as_str()).or_insert_with(|| Whole { parts: Vec::new() });
-            whole.parts.push((node.0, link));
+            let summary =
+                summaries.entry(link.region.as_str()).or_insert_with(|| LinkSummary { parts: Vec::new() });
+            summary.parts.push((node.0, link));
         }
     }
-    wholes
+    summaries
 }
 
 fn table(status: &GeoStatus, levels: &LinkLevels, partitions: bool) -> String {
     if status.region.is_empty() && status.silent.is_empty() {
-        return "this cluster is no region: say `region` under `[geo]` on each node".into();
+        return "this cluster has no region name: set `region` under `[geo]` on each node".into();
     }
-    let wholes = wholes(status);
-    let rows = wholes.iter().map(|(region, whole)| {
+    let summaries = summaries(status);
+    let rows = summaries.iter().map(|(region, summary)| {
         vec![
             (*region).to_owned(),
-            whole.state(),
-            if whole.healthy() { "yes" } else { "no" }.into(),
-            whole.lag_messages().to_string(),
-            units::human_bytes(whole.lag_bytes()),
-            seconds(whole.lag_ms()),
-            format!("{}/s", units::human_bytes(whole.sum(|link| link.bytes_per_second))),
-            units::human_bytes(whole.sum(|link| link.shipped_bytes)),
+            summary.state(),
+            if summary.healthy() { "yes" } else { "no" }.into(),
+            summary.lag_messages().to_string(),
+            units::human_bytes(summary.lag_bytes()),
+            seconds(summary.lag_ms()),
+            format!("{}/s", units::human_bytes(summary.sum(|link| link.bytes_per_second))),
+            units::human_bytes(summary.sum(|link| link.shipped_bytes)),
             levels.of(region).map_or_else(|| "-".into(), |level| level.to_string()),
         ]
     });
     let rows: Vec<Vec<String>> = rows.collect();
     let mut text = format!("this region is {}\n", status.region);
     text += &render(&LINK_HEADER, &rows);
-    for (region, whole) in &wholes {
-        let details = whole.parts.iter().filter(|(_, link)| !link.detail.is_empty());
+    for (region, summary) in &summaries {
+        let details = summary.parts.iter().filter(|(_, link)| !link.detail.is_empty());
         details.for_each(|(node, link)| text += &format!("\n{region}, node {node}: {}", link.detail));
     }
     if partitions {
-        let rows: Vec<Vec<String>> = wholes
+        let rows: Vec<Vec<String>> = summaries
             .iter()
-            .flat_map(|(region, whole)| whole.logs().map(|(_, log)| partition_row(region, log)))
+            .flat_map(|(region, summary)| summary.logs().map(|(_, log)| partition_row(region, log)))
             .collect();
         text += "\n\n";
         text += &render(&PARTITION_HEADER, &rows);
     }
     for (node, why) in &status.silent {
-        text += &format!("\nnode {} does not answer: {why}", node.0);
+        text += &format!("\nnode {} did not respond: {why}", node.0);
     }
     text
 }
@@ -128,7 +129,7 @@ const PARTITION_HEADER: [&str; 11] = [
     "TOPIC",
     "PARTITION",
     "ORIGIN",
-    "THERE",
+    "WATERMARK",
     "END",
     "LAG",
     "LAG BYTES",
@@ -161,10 +162,10 @@ fn seconds(ms: u64) -> String {
 }
 
 fn to_json(status: &GeoStatus, levels: &LinkLevels) -> Value {
-    let links: Vec<Value> = wholes(status)
+    let links: Vec<Value> = summaries(status)
         .into_iter()
-        .map(|(region, whole)| {
-            let logs: Vec<Value> = whole
+        .map(|(region, summary)| {
+            let logs: Vec<Value> = summary
                 .logs()
                 .map(|(_, log)| {
                     json!({
@@ -182,13 +183,13 @@ fn to_json(status: &GeoStatus, levels: &LinkLevels) -> Value {
                 .collect();
             json!({
                 "region": region,
-                "state": whole.state(),
-                "healthy": whole.healthy(),
-                "lag_messages": whole.lag_messages(),
-                "lag_bytes": whole.lag_bytes(),
-                "lag_ms": whole.lag_ms(),
-                "shipped_bytes": whole.sum(|link| link.shipped_bytes),
-                "bytes_per_second": whole.sum(|link| link.bytes_per_second),
+                "state": summary.state(),
+                "healthy": summary.healthy(),
+                "lag_messages": summary.lag_messages(),
+                "lag_bytes": summary.lag_bytes(),
+                "lag_ms": summary.lag_ms(),
+                "shipped_bytes": summary.sum(|link| link.shipped_bytes),
+                "bytes_per_second": summary.sum(|link| link.bytes_per_second),
                 "feature_level": levels.of(region),
                 "logs": logs,
             })
@@ -255,10 +256,10 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_as_bad_as_its_worst_node_and_lags_are_summed() {
+    fn link_status_takes_the_worst_state_and_sums_the_lag() {
         let text = table(&status(), &LinkLevels::default(), true);
         assert!(text.contains("stalled: DESTINATION_FULL") && text.contains("1.5s"), "{text}");
-        assert!(text.contains("node 3 does not answer: gone"), "{text}");
+        assert!(text.contains("node 3 did not respond: gone"), "{text}");
         let behind = text.lines().find(|line| line.contains("default/default") && line.contains(" 10 "));
         let cells: Vec<&str> = behind.expect("the partition that is behind").split_whitespace().collect();
         assert_eq!(cells, ["us", "default/default", "t", "1", "eu", "3", "10", "7", "700", "B", "1.5s"]);

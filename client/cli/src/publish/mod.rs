@@ -19,58 +19,58 @@ use outcome::Collector;
 use reach::ReachArgs;
 use source::Source;
 
-/// How long each message is tried unless --timeout says otherwise.
+/// Delivery timeout of each message, unless --timeout is given.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Options of `publish`. One message for each line; the line end is not part of it.
+/// Options of `publish`. Each input line becomes one message, without its line ending.
 #[derive(Clone, Debug, Args)]
 pub struct PublishArgs {
-    /// The topic: TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
+    /// TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
     topic: String,
-    /// The key of every message
+    /// Key for all messages
     #[arg(long, conflicts_with = "key_field")]
     key: Option<String>,
-    /// The lines are JSON objects: take the key of each from this field
+    /// Parse each line as a JSON object and use this field as the key
     #[arg(long, value_name = "FIELD")]
     key_field: Option<String>,
     /// Read lines from this file [default: standard input]
     #[arg(long, value_name = "FILE", conflicts_with = "message")]
     file: Option<PathBuf>,
-    /// A message; repeatable
+    /// Publish this text instead of reading lines; repeatable
     #[arg(long, value_name = "TEXT")]
     message: Vec<String>,
-    /// A producer name of its own: fences any other producer of this name
+    /// Producer name; fences any earlier producer with the same name
     #[arg(long, value_name = "NAME")]
     producer: Option<String>,
-    /// Let subscriptions have each message so long after it is published, such as 5s
+    /// Delay delivery to subscriptions by this long, such as 5s
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     deliver_after: Option<Duration>,
-    /// Let subscriptions have the messages not before, a time such as 2026-01-31T12:00:00Z or 1769860800000ms
+    /// Deliver to subscriptions no earlier than this time, such as 2026-01-31T12:00:00Z or 1769860800000ms
     #[arg(long, value_name = "TIME", value_parser = units::time, conflicts_with = "deliver_after")]
     deliver_at: Option<UnixMs>,
-    /// Let subscriptions have each message no longer than so long after it is published, or delivered late, such as 1h
+    /// Expire each message this long after it is published, or after its delivery time if delayed, such as 1h
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     ttl: Option<Duration>,
-    /// Let subscriptions have the messages not after, a time as of --deliver-at
+    /// Expire the messages at this time, such as 2026-01-31T12:00:00Z or 1769860800000ms
     #[arg(long, value_name = "TIME", value_parser = units::time, conflicts_with = "ttl")]
     expire_at: Option<UnixMs>,
-    /// Send to these of the namespace's regions alone; a region on the way to another one must be among them
+    /// Replicate only to these of the namespace's regions; include any region that relays to them
     #[arg(long, value_name = "R,R", value_delimiter = ',', value_parser = region)]
     regions: Vec<Region>,
     #[command(flatten)]
     reach: ReachArgs,
-    /// The compression
+    /// Compression codec
     #[arg(long, value_enum, default_value_t = CodecArg::Lz4)]
     codec: CodecArg,
     /// Create the topic first if it does not exist
     #[arg(long)]
     create: bool,
-    /// How many partitions a topic made by --create gets
+    /// Number of partitions of a topic created by --create
     #[arg(long, requires = "create", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     partitions: u32,
 }
 
-/// A compression by name.
+/// A compression codec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum CodecArg {
     None,
@@ -132,20 +132,21 @@ async fn ensure_topic(args: &PublishArgs, client: &Client) -> Result<(), Failure
     }
 }
 
-/// Sends every line until the input ends, a delivery fails, or the user interrupts. What was taken in is
-/// delivered whichever it is.
+/// Sends lines until the input ends, a delivery fails or the user interrupts. Messages that the producer has accepted
+/// are still delivered in each case.
 async fn feed(
     source: &mut Source,
     producer: &Producer,
     collector: &Collector,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
+    let interrupted = || Failure::local("interrupted", "the summary shows what was published");
     let interrupt = tokio::signal::ctrl_c();
     tokio::pin!(interrupt);
     while !collector.has_failed() {
         let message: Message = tokio::select! {
             biased;
-            _ = &mut interrupt => return Err(Failure::local("interrupted", "what was published is in the summary")),
+            _ = &mut interrupt => return Err(interrupted()),
             next = source.next() => match next? {
                 Some(message) => message,
                 None => return Ok(()),
@@ -154,7 +155,7 @@ async fn feed(
         let bytes = message.body.len() as u64;
         let delivery = tokio::select! {
             biased;
-            _ = &mut interrupt => return Err(Failure::local("interrupted", "what was published is in the summary")),
+            _ = &mut interrupt => return Err(interrupted()),
             delivery = producer.send(message) => delivery?,
         };
         collector.add(delivery, bytes);
@@ -163,9 +164,9 @@ async fn feed(
     Ok(())
 }
 
-/// A bar where the input's size is known, a count of bytes where it is not; nothing unless a person watches.
+/// A progress bar if the input size is known, otherwise a byte counter. Hidden unless standard error is a terminal.
 fn progress(source: &Source, console: &Console) -> ProgressBar {
-    if !console.watched {
+    if !console.is_terminal {
         return ProgressBar::hidden();
     }
     let (bar, template) = match source.total_bytes() {

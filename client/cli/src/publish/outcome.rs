@@ -1,4 +1,4 @@
-//! What became of the messages.
+//! Collects publish acks and summarizes them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(super) struct Collector {
     task: JoinHandle<Delivered>,
 }
 
-/// The sum of it.
+/// Totals over all deliveries.
 #[derive(Debug, Default)]
 pub(super) struct Delivered {
     messages: u64,
@@ -62,16 +62,16 @@ impl Collector {
     }
 
     pub(super) fn add(&self, delivery: Delivery, bytes: u64) {
-        // The task ends only with this sender.
+        // The receiving task runs until this sender is dropped.
         let _ = self.deliveries.send((delivery, bytes));
     }
 
-    /// Whether a delivery has failed: there is no point in sending more.
+    /// Whether a delivery has failed, after which the command stops sending.
     pub(super) fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Relaxed)
     }
 
-    /// Waits for the rest.
+    /// Waits for the outstanding deliveries.
     pub(super) async fn finish(self) -> Delivered {
         drop(self.deliveries);
         self.task.await.unwrap_or_default()
@@ -79,7 +79,7 @@ impl Collector {
 }
 
 impl Delivered {
-    /// The result of the command. Bytes are those of the bodies.
+    /// The command's result, as text and as JSON. Byte counts cover message bodies only.
     pub(super) fn summary(&self, topic: &str, elapsed: Duration) -> (String, Value) {
         let seconds = elapsed.as_secs_f64().max(0.001);
         let rate = (self.messages as f64 / seconds).round();
@@ -88,7 +88,8 @@ impl Delivered {
             failed => format!(", {failed} failed"),
         };
         let human = format!(
-            "published {} messages ({}) to {topic} in {seconds:.1} s: {rate} messages/s, {} resent without effect{failed}",
+            "published {} messages ({}) to {topic} in {seconds:.1} s: {rate} messages/s, \
+             {} duplicates discarded{failed}",
             self.messages,
             units::human_bytes(self.bytes),
             self.duplicates,

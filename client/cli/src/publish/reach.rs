@@ -1,4 +1,4 @@
-//! Waiting until other regions have what was published.
+//! `publish --reach`: waits until other regions have stored the messages.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use tokio::time::Instant;
 
 use crate::{Failure, units};
 
-/// What to wait for behind the ack of the own region.
+/// Options for waiting on other regions after the local ack.
 #[derive(Clone, Debug, Args)]
 pub(super) struct ReachArgs {
-    /// Wait until other regions have stored the messages too: so many of them, or all that the messages are for
+    /// Also wait until this many other regions, or all destination regions, have stored the messages
     #[arg(long, value_name = "N|all", value_parser = reach)]
     reach: Option<Reach>,
-    /// How long to wait for that
+    /// Timeout for --reach
     #[arg(long, value_name = "DURATION", value_parser = units::duration, default_value = "30s", requires = "reach")]
     reach_within: Duration,
 }
@@ -26,13 +26,14 @@ fn reach(text: &str) -> Result<Reach, String> {
         "all" => Ok(Reach::All),
         _ => match text.parse() {
             Ok(regions @ 1..) => Ok(Reach::Any(regions)),
-            _ => Err("say how many regions, at least 1, or all".into()),
+            _ => Err("use a number of regions (at least 1) or all".into()),
         },
     }
 }
 
 impl ReachArgs {
-    /// Waits for the last message of each partition: what lies before it is there as well. What to tell of it.
+    /// Waits for the last message of each partition, which implies all earlier ones. Returns the result as text and as
+    /// JSON, or `None` without `--reach`.
     pub(super) async fn wait(
         &self,
         client: &Client,
@@ -47,14 +48,15 @@ impl ReachArgs {
             let reached = client.await_regions(topic, receipt, reach, left).await?;
             if !reached.enough {
                 let message = format!(
-                    "the messages are stored here, but partition {} is not in {} yet",
+                    "the messages are stored in this region, but partition {} of topic {topic} has not reached {} yet",
                     receipt.partition,
                     reached.missing.join(", ")
                 );
-                let hint = "they are shipped as soon as that is possible; `meridian geo status` says what is in the way";
+                let hint =
+                    "replication continues in the background; check the links with `meridian geo status`";
                 return Err(Failure::TooSlow { message, hint: hint.into() });
             }
-            // What every partition has reached.
+            // Keep the regions that every partition has reached.
             regions = Some(match regions.take() {
                 None => reached.regions,
                 Some(before) => {
@@ -64,7 +66,8 @@ impl ReachArgs {
         }
         let regions = regions.unwrap_or_default();
         let took = begun.elapsed();
-        let human = format!("also stored in {} after {:.1} s more", regions.join(", "), took.as_secs_f64());
+        let human =
+            format!("also stored in {} after another {:.1} s", regions.join(", "), took.as_secs_f64());
         Ok(Some((human, json!({ "regions": regions, "took_ms": took.as_millis() as u64 }))))
     }
 }
@@ -74,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn so_many_regions_or_all() {
+    fn reach_is_a_positive_count_or_all() {
         assert_eq!((reach("all"), reach("2")), (Ok(Reach::All), Ok(Reach::Any(2))));
         assert!(reach("0").is_err() && reach("some").is_err());
     }

@@ -1,4 +1,4 @@
-//! Where messages come from: arguments, a file, or standard input.
+//! Reads the messages to publish from arguments, a file or standard input.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -14,17 +14,19 @@ use tokio::sync::mpsc;
 use super::PublishArgs;
 use crate::Failure;
 
-/// Lines that are read ahead.
+/// Maximum number of lines read ahead of the producer.
 const LINES_AHEAD_MAX: usize = 256;
 
-/// Messages in order.
+/// The messages to publish, in input order.
 pub(super) struct Source {
+    /// The name of the input in error messages.
+    name: String,
     lines: Lines,
     key: Key,
-    /// When each is delivered, and no longer.
+    /// Delivery time and expiry of every message.
     deliver: Option<When>,
     expire: Option<When>,
-    /// Lines taken so far.
+    /// Number of lines returned so far.
     number: u64,
     total_bytes: Option<u64>,
 }
@@ -66,16 +68,29 @@ impl Source {
         };
         let when = |at: Option<UnixMs>, after: Option<Duration>| at.map(When::At).or(after.map(When::After));
         let (deliver, expire) = (when(args.deliver_at, args.deliver_after), when(args.expire_at, args.ttl));
-        Ok(Self { lines, key, deliver, expire, number: 0, total_bytes })
+        let name = match &args.file {
+            Some(path) => path.display().to_string(),
+            None if args.message.is_empty() => "standard input".into(),
+            None => "--message".into(),
+        };
+        Ok(Self { name, lines, key, deliver, expire, number: 0, total_bytes })
     }
 
-    /// How many bytes there are, where that is known.
+    /// The size of the input in bytes, if known.
     pub(super) fn total_bytes(&self) -> Option<u64> {
         self.total_bytes
     }
 
     /// The next message; `None` at the end. Cancellation safe.
     pub(super) async fn next(&mut self) -> Result<Option<Message>, Failure> {
+        let next = self.read_message().await;
+        next.map_err(|failure| match failure {
+            Failure::Local { message, hint } => Failure::local(format!("{}: {message}", self.name), hint),
+            other => other,
+        })
+    }
+
+    async fn read_message(&mut self) -> Result<Option<Message>, Failure> {
         let line = match &mut self.lines {
             Lines::Given(lines) => lines.next().map(String::into_bytes),
             Lines::Read(lines) => lines.recv().await.transpose()?,
@@ -92,7 +107,7 @@ impl Source {
     }
 }
 
-/// Reads lines on a thread of its own, which nobody waits for: standard input cannot be interrupted.
+/// Reads lines on a detached thread, because a read from standard input cannot be interrupted.
 fn read_ahead(input: impl Read + Send + 'static) -> mpsc::Receiver<Result<Vec<u8>, Failure>> {
     let (lines, ahead) = mpsc::channel(LINES_AHEAD_MAX);
     thread::spawn(move || {
@@ -108,7 +123,7 @@ fn read_ahead(input: impl Read + Send + 'static) -> mpsc::Receiver<Result<Vec<u8
     ahead
 }
 
-/// One line without its end. A line that no message can hold is an error before it is in memory as a whole.
+/// Reads one line without its ending. A line longer than the message size limit fails before it is fully buffered.
 fn read_line(reader: &mut impl BufRead, number: u64) -> Result<Option<Vec<u8>>, Failure> {
     let mut line = Vec::new();
     let most = MESSAGE_BYTES_MAX as u64 + 2;
@@ -126,26 +141,26 @@ fn read_line(reader: &mut impl BufRead, number: u64) -> Result<Option<Vec<u8>>, 
     match line.len() > MESSAGE_BYTES_MAX {
         false => Ok(Some(line)),
         true => Err(Failure::local(
-            format!("line {number} is longer than {MESSAGE_BYTES_MAX} bytes, the most a message may have"),
-            "split the line, or store the large part elsewhere and publish where it is",
+            format!("line {number} exceeds the maximum message size of {MESSAGE_BYTES_MAX} bytes"),
+            "split the line, or store the payload elsewhere and publish a reference to it",
         )),
     }
 }
 
-/// The key in a JSON line: a text as it is, a number or a truth value as JSON spells it.
+/// Extracts the key from a JSON line. A string is used as it is, a number or boolean in its JSON form.
 fn key_of(line: &[u8], field: &str, number: u64) -> Result<Bytes, Failure> {
     let value: Value = serde_json::from_slice(line).map_err(|error| {
         Failure::local(
             format!("line {number} is not JSON: {error}"),
-            "--key-field needs one JSON object a line; the lines before it are published",
+            "--key-field needs one JSON object per line; the earlier lines were published",
         )
     })?;
     match value.get(field) {
         Some(Value::String(text)) => Ok(Bytes::from(text.clone())),
         Some(value @ (Value::Number(_) | Value::Bool(_))) => Ok(Bytes::from(value.to_string())),
         _ => Err(Failure::local(
-            format!("line {number} has no text, number or truth value in the field {field:?}"),
-            "correct the line or --key-field; the lines before it are published",
+            format!("line {number} has no string, number or boolean in field {field:?}"),
+            "correct the line or --key-field; the earlier lines were published",
         )),
     }
 }
@@ -155,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_lose_their_ends_and_nothing_else() {
+    fn read_line_strips_only_the_line_ending() {
         let mut reader: &[u8] = b"one\ntwo\r\n\n three \nlast";
         let mut lines = Vec::new();
         while let Some(line) = read_line(&mut reader, 1).expect("readable") {
@@ -165,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_no_message_can_hold_is_named() {
+    fn oversized_line_error_names_the_line() {
         let text = format!("{}\n{}\n", "a".repeat(MESSAGE_BYTES_MAX), "b".repeat(MESSAGE_BYTES_MAX + 1));
         let mut reader = text.as_bytes();
         read_line(&mut reader, 1).expect("just fits").expect("a line");
@@ -176,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_come_from_texts_and_numbers() {
+    fn key_field_accepts_strings_and_numbers() {
         let line = br#"{"origin":"SFO","delay":-5,"on":{}}"#;
         assert_eq!(key_of(line, "origin", 1).expect("a text"), "SFO");
         assert_eq!(key_of(line, "delay", 1).expect("a number"), "-5");

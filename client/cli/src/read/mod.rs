@@ -9,31 +9,31 @@ use meridian_sdk::{Client, Item, NodeId, Reader, Start};
 use crate::{Console, Failure, GlobalArgs, Output, units};
 use print::Format;
 
-/// Options of `read`. Without --partition all partitions are read, in no order among each other.
+/// Options of `read`. Without --partition, all partitions are read, with no ordering between them.
 #[derive(Clone, Debug, Args)]
 pub struct ReadArgs {
-    /// The topic: TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
+    /// TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
     topic: String,
-    /// Only this partition
+    /// Read only this partition
     #[arg(long)]
     partition: Option<u32>,
-    /// Where to begin: earliest, latest, an offset such as 42, a time such as 2026-01-31T12:00:00Z or
-    /// 1769860800000ms, or an age such as -1h
+    /// Start position: earliest, latest, an offset such as 42, a time such as 2026-01-31T12:00:00Z or 1769860800000ms,
+    /// or an age such as -1h
     #[arg(long, default_value = "earliest", allow_hyphen_values = true, value_parser = units::start)]
     from: Start,
-    /// Wait for more at the end
+    /// Keep waiting for new messages at the end of the log
     #[arg(long)]
     follow: bool,
-    /// End after so many messages
+    /// Stop after this many messages
     #[arg(long, value_name = "N")]
     count: Option<u64>,
-    /// Read what the copy on this node has applied, instead of asking the leader
+    /// Read from the replica on this node instead of the leader
     #[arg(long, value_name = "NODE")]
     replica: Option<u64>,
-    /// Read from copies in this zone where there are some: nearer than leaders elsewhere, and a moment behind them
+    /// Prefer replicas in this zone; they may lag slightly behind the leader
     #[arg(long, conflicts_with = "replica")]
     zone: Option<String>,
-    /// What is printed of a message [default: body; with --output json: json]
+    /// Output format of each message [default: body; json with --output json]
     #[arg(long, value_enum)]
     format: Option<Format>,
 }
@@ -68,20 +68,21 @@ pub(crate) async fn run(
     tokio::select! {
         biased;
         _ = tokio::signal::ctrl_c() => Ok(()),
-        outcome = print_all(reader, format, global.output, console) => outcome,
+        outcome = print_all(reader, &args.topic, format, global.output, console) => outcome,
     }
 }
 
-/// Output is handed on whenever nothing more is at hand, so that a follower sees each message at once.
+/// Prints all messages. Flushes whenever no message is ready, so that `--follow` shows each one immediately.
 async fn print_all(
     mut reader: Reader,
+    topic: &str,
     format: Format,
     output: Output,
     console: &mut Console,
 ) -> Result<(), Failure> {
     loop {
-        let at_hand = reader.next().now_or_never();
-        let next = match at_hand {
+        let ready = reader.next().now_or_never();
+        let next = match ready {
             Some(next) => next,
             None => {
                 console.flush()?;
@@ -94,7 +95,9 @@ async fn print_all(
             Some(Item::Skipped { partition, from, to }) => {
                 console.warn(
                     output,
-                    &format!("partition {partition}: retention has removed offsets {from} to {to}"),
+                    &format!(
+                        "topic {topic}, partition {partition}: retention removed offsets {from} to {to}"
+                    ),
                 );
             }
         }

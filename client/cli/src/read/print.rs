@@ -1,23 +1,23 @@
-//! A message as a line.
+//! Formats a record as one line of output.
 
 use bytes::Bytes;
 use clap::ValueEnum;
 use meridian_sdk::{Record, UnixMs};
 use serde_json::{Map, Value, json};
 
-/// What is printed of a message.
+/// The output format of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Its body and a line end
+    /// The body, followed by a newline
     Body,
-    /// A JSON object: partition, offset, time, key, properties where there are some, body
+    /// A JSON object with partition, offset, time, key, properties (if any) and body
     Json,
-    /// A JSON object with everything there is
+    /// A JSON object with all fields
     Full,
 }
 
 impl Format {
-    /// The line, without its end.
+    /// Formats the record, without a trailing newline.
     pub(crate) fn of(self, record: &Record) -> Vec<u8> {
         match self {
             Format::Body => record.body.to_vec(),
@@ -57,14 +57,14 @@ fn full(record: &Record) -> Map<String, Value> {
     line
 }
 
-/// Each under its name, as [`bytes`] writes it.
+/// The properties as a JSON object, each encoded by [`bytes`].
 pub(crate) fn properties(of: &[(String, Bytes)]) -> Value {
     let mut properties = Map::new();
     of.iter().for_each(|(name, value)| bytes(&mut properties, name, value));
     Value::Object(properties)
 }
 
-/// As text where it is UTF-8; otherwise in hexadecimal, under the name with `_hex` behind.
+/// Inserts a value as a string if it is UTF-8, and otherwise in hexadecimal under `<name>_hex`.
 pub(crate) fn bytes(into: &mut Map<String, Value>, name: &str, value: &[u8]) {
     match std::str::from_utf8(value) {
         Ok(text) => into.insert(name.into(), json!(text)),
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_format_says_what_it_should() {
+    fn formats_print_their_fields() {
         let record = Record {
             topic: "t".into(),
             partition: 2,

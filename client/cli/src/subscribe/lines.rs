@@ -1,18 +1,18 @@
-//! Decisions about messages, as lines of standard input.
+//! Reads per-message actions from standard input, for `--ack each-line`.
 
 use tokio::io::{AsyncBufReadExt, BufReader, Stdin};
 
 use crate::Failure;
 
-/// What shall become of a message.
+/// What to do with a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Action {
     Ack,
     Nack,
     Extend,
 }
 
-/// Where decisions come from.
+/// The lines of standard input.
 pub(super) struct Lines(tokio::io::Lines<BufReader<Stdin>>);
 
 impl Lines {
@@ -20,23 +20,23 @@ impl Lines {
         Self(BufReader::new(tokio::io::stdin()).lines())
     }
 
-    /// The next decision; `None` at the end.
-    pub(super) async fn next(&mut self) -> Result<Option<Verdict>, Failure> {
+    /// The next action, or `None` at the end of the input.
+    pub(super) async fn next(&mut self) -> Result<Option<Action>, Failure> {
         let line = self.0.next_line().await.map_err(|error| {
-            Failure::local(format!("cannot read standard input: {error}"), "check where it comes from")
+            Failure::local(format!("cannot read standard input: {error}"), "check the input file or pipe")
         })?;
         line.map(|line| parse(&line)).transpose()
     }
 }
 
-fn parse(line: &str) -> Result<Verdict, Failure> {
+fn parse(line: &str) -> Result<Action, Failure> {
     match line.trim() {
-        "" | "ack" => Ok(Verdict::Ack),
-        "nack" => Ok(Verdict::Nack),
-        "extend" => Ok(Verdict::Extend),
+        "" | "ack" => Ok(Action::Ack),
+        "nack" => Ok(Action::Nack),
+        "extend" => Ok(Action::Extend),
         other => {
-            let message = format!("{other:?} decides nothing");
-            Err(Failure::local(message, "write ack or an empty line, nack, or extend"))
+            let message = format!("unknown action {other:?} on standard input");
+            Err(Failure::local(message, "use ack (or an empty line), nack or extend"))
         }
     }
 }
@@ -46,15 +46,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_decides_or_is_refused() {
-        let known = [
-            ("", Verdict::Ack),
-            (" ack ", Verdict::Ack),
-            ("nack", Verdict::Nack),
-            ("extend", Verdict::Extend),
-        ];
-        for (line, verdict) in known {
-            assert_eq!(parse(line).expect("a decision"), verdict);
+    fn actions_are_parsed_and_unknown_ones_rejected() {
+        let known =
+            [("", Action::Ack), (" ack ", Action::Ack), ("nack", Action::Nack), ("extend", Action::Extend)];
+        for (line, action) in known {
+            assert_eq!(parse(line).expect("a decision"), action);
         }
         assert!(parse("perhaps").is_err());
     }

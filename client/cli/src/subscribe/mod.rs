@@ -1,6 +1,6 @@
 //! `meridian subscribe`.
 
-mod acking;
+mod acks;
 mod lines;
 mod print;
 pub(crate) mod pull;
@@ -14,74 +14,74 @@ use meridian_sdk::consumer::{Consumer, Delivery, Kind, TakeOver};
 use meridian_sdk::{Client, ConsumerBuilder, Error, Start};
 
 use crate::{Console, Failure, GlobalArgs, Output, units};
-use acking::Acking;
-use lines::{Lines, Verdict};
+use acks::PendingAcks;
+use lines::{Action, Lines};
 use print::Format;
 
-/// Messages that are printed before the output is handed on, at most.
+/// Maximum number of printed messages between two flushes.
 const UNFLUSHED_MAX: u64 = 256;
 
-/// Options of `subscribe`. Ends at --messages-max, after --idle without a message, or when it is interrupted; what was
-/// not acked by then is delivered to others.
+/// Options of `subscribe`. The command stops at --messages-max, after --idle or on interrupt; unacked messages are then
+/// redelivered to other consumers.
 #[derive(Clone, Debug, Args)]
 pub struct SubscribeArgs {
-    /// Topics: TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC; one that ends in * means all that begin so
+    /// TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC; a trailing * matches all topics with that prefix
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// The name of the subscription
+    /// Subscription name
     #[arg(long, value_name = "NAME")]
     subscription: String,
-    /// Who of its consumers gets which message
+    /// Subscription kind, which decides how messages are distributed among consumers
     #[arg(long, value_enum, default_value_t = KindArg::Shared)]
     kind: KindArg,
-    /// Create the subscription where a topic has none of that name
+    /// Create the subscription on topics where it does not exist
     #[arg(long)]
     create: bool,
-    /// Where one that is created begins: earliest, latest, an offset, a time, or an age such as -1h [default: latest]
+    /// With --create: start position (earliest, latest, an offset, a time, or an age such as -1h) [default: latest]
     #[arg(long, requires = "create", allow_hyphen_values = true, value_parser = units::start)]
     from: Option<Start>,
-    /// For one that is created: how long a consumer may hold a message without a word [default: 30s]
+    /// With --create: how long a consumer may hold a message before it is redelivered [default: 30s]
     #[arg(long, requires = "create", value_name = "DURATION", value_parser = units::duration)]
     lease: Option<Duration>,
-    /// For one that is created: whether retention waits for it; otherwise it ends soon after its last consumer
-    /// [default: true]
+    /// With --create: whether the subscription holds back retention; a non-durable one is deleted soon after its last
+    /// consumer leaves [default: true]
     #[arg(long, requires = "create", value_name = "BOOL")]
     durable: Option<bool>,
-    /// With --create: regions share the subscription
+    /// With --create: replicate the subscription between regions
     #[arg(long, requires = "create")]
     replicated: bool,
-    /// Take over where another region has the consumers of the subscription
+    /// Take over a replicated subscription that is active in another region
     #[arg(long)]
     take_over: bool,
-    /// For one that is created: after so many failed attempts a message is dead
+    /// With --create: dead-letter a message after this many failed attempts
     #[arg(long, requires = "create", requires = "dead_letter", value_name = "NUMBER",
           value_parser = clap::value_parser!(u32).range(1..))]
     attempts: Option<u32>,
-    /// For one that is created: the topic for dead messages
+    /// With --create: the dead-letter topic
     #[arg(long, requires = "attempts", value_name = "TOPIC")]
     dead_letter: Option<String>,
-    /// Take from this topic too; for one that is created: messages go there after their last attempt, come again after the
-    /// backoff, and are dead when as many attempts have failed there
+    /// Also consume from this retry topic. With --create, a message moves there after its last attempt, is redelivered
+    /// after the backoff, and is dead-lettered after the same number of attempts again
     #[arg(long, value_name = "TOPIC")]
     retry: Option<String>,
-    /// Failover: the lowest has the partitions; consumers with the same one share them
+    /// Priority in a failover subscription: the lowest value gets the partitions, and equal values share them
     #[arg(long, default_value_t = 0)]
     priority: u32,
-    /// End after so many messages
+    /// Stop after this many messages
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     messages_max: Option<u64>,
-    /// End when nothing came for so long
+    /// Stop when no message has arrived for this long
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     idle: Option<Duration>,
-    /// What becomes of a message that was printed
+    /// How printed messages are acked
     #[arg(long, value_enum, default_value_t = AckArg::Auto)]
     ack: AckArg,
-    /// What is printed of a message [default: body; with --output json: json]
+    /// Output format of each message [default: body; json with --output json]
     #[arg(long, value_enum)]
     format: Option<Format>,
 }
 
-/// A kind by name.
+/// A subscription kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum KindArg {
     Exclusive,
@@ -101,14 +101,14 @@ impl From<KindArg> for Kind {
     }
 }
 
-/// What becomes of a message that was printed.
+/// How printed messages are acked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum AckArg {
-    /// It is acked
+    /// Ack each message after it is printed
     Auto,
-    /// Nothing: it is delivered to others when this ends
+    /// Do not ack; the messages are redelivered after the command exits
     None,
-    /// Standard input decides: a line for each message, `ack` or empty, `nack`, or `extend` for more time
+    /// Read one line per message from standard input: `ack` (or empty), `nack`, or `extend` to renew the lease
     EachLine,
 }
 
@@ -124,8 +124,8 @@ pub(crate) async fn run(
     });
     let consumer = set_up(&args, client, global).open().await?;
     let bar = progress(console);
-    let mut printing = Printing {
-        acking: Acking::default(),
+    let mut printer = Printer {
+        acks: PendingAcks::default(),
         lines: (args.ack == AckArg::EachLine).then(Lines::standard),
         args,
         consumer,
@@ -138,14 +138,17 @@ pub(crate) async fn run(
     let outcome = tokio::select! {
         biased;
         _ = interrupt => Ok(()),
-        outcome = printing.run(console) => outcome,
+        outcome = printer.run(console) => outcome,
     };
-    let flushed = printing.hand_on(console);
-    printing.bar.finish_and_clear();
-    let lost = printing.acking.finish().await;
-    printing.consumer.close().await;
-    if let Some((count, error)) = lost {
-        let text = format!("{count} of the printed messages could not be acked and come again: {error}");
+    let flushed = printer.flush_and_ack(console);
+    printer.bar.finish_and_clear();
+    let rejected = printer.acks.finish().await;
+    printer.consumer.close().await;
+    if let Some((count, error)) = rejected {
+        let name = &printer.args.subscription;
+        let text = format!(
+            "subscription {name}: {count} printed messages could not be acked and will be redelivered: {error}"
+        );
         console.warn(global.output, &text);
     }
     outcome.and(flushed)
@@ -154,7 +157,7 @@ pub(crate) async fn run(
 fn set_up(args: &SubscribeArgs, client: &Client, global: &GlobalArgs) -> ConsumerBuilder {
     let mut builder = client.consumer(args.topics.iter().cloned()).subscription(&args.subscription);
     builder = builder.kind(args.kind.into()).create(args.create).priority(args.priority);
-    // A person who decides about each message may take longer than a lease.
+    // An interactive user may take longer than the lease to decide.
     builder = builder.extend_leases(args.ack == AckArg::EachLine);
     if let Some(start) = args.from {
         builder = builder.start(start);
@@ -183,20 +186,20 @@ fn set_up(args: &SubscribeArgs, client: &Client, global: &GlobalArgs) -> Consume
     }
 }
 
-/// Prints messages and has them acked.
-struct Printing {
+/// Prints messages and acks them.
+struct Printer {
     args: SubscribeArgs,
     consumer: Consumer,
-    acking: Acking,
+    acks: PendingAcks,
     lines: Option<Lines>,
     format: Format,
     bar: ProgressBar,
     printed: u64,
-    /// Printed, and perhaps not seen by anybody yet.
+    /// Messages that are printed but may still be in the output buffer.
     unflushed: Vec<Delivery>,
 }
 
-impl Printing {
+impl Printer {
     async fn run(&mut self, console: &mut Console) -> Result<(), Failure> {
         while self.args.messages_max.is_none_or(|max| self.printed < max) {
             let Some(delivery) = self.next(console).await? else { return Ok(()) };
@@ -205,24 +208,24 @@ impl Printing {
             self.bar.inc(1);
             self.unflushed.push(delivery);
             if self.lines.is_some() {
-                self.hand_on(console)?;
+                self.flush_and_ack(console)?;
                 if !self.decide().await? {
                     return Ok(());
                 }
             } else if self.unflushed.len() as u64 >= UNFLUSHED_MAX {
-                self.hand_on(console)?;
+                self.flush_and_ack(console)?;
             }
-            self.acking.make_room().await;
+            self.acks.wait_for_capacity().await;
         }
         Ok(())
     }
 
-    /// The next message. Output is handed on whenever nothing more is at hand.
+    /// Returns the next message, flushing the output first if none is ready.
     async fn next(&mut self, console: &mut Console) -> Result<Option<Delivery>, Failure> {
         let next = match self.consumer.next().now_or_never() {
             Some(next) => next,
             None => {
-                self.hand_on(console)?;
+                self.flush_and_ack(console)?;
                 let idle = self.args.idle;
                 let waited = tokio::time::timeout(idle.unwrap_or(Duration::MAX), self.consumer.next());
                 match waited.await {
@@ -234,30 +237,30 @@ impl Printing {
         Ok(next.transpose()?)
     }
 
-    /// What is printed is handed on; only then is it acked.
-    fn hand_on(&mut self, console: &mut Console) -> Result<(), Failure> {
+    /// Flushes the output and only then acks the printed messages.
+    fn flush_and_ack(&mut self, console: &mut Console) -> Result<(), Failure> {
         self.bar.suspend(|| console.flush())?;
         let backlog: u64 = self.consumer.lag().iter().map(|lag| lag.backlog_messages).sum();
         self.bar.set_message(backlog.to_string());
         let printed = std::mem::take(&mut self.unflushed);
         match self.args.ack {
-            AckArg::Auto => printed.iter().for_each(|delivery| self.acking.add(self.consumer.ack(delivery))),
+            AckArg::Auto => printed.iter().for_each(|delivery| self.acks.add(self.consumer.ack(delivery))),
             AckArg::EachLine => self.unflushed = printed,
             AckArg::None => {}
         }
         Ok(())
     }
 
-    /// A line of input decides about the message that was printed last. `false`: there are no more lines.
+    /// Applies the next input line to the last printed message. Returns `false` at the end of the input.
     async fn decide(&mut self) -> Result<bool, Failure> {
         let (Some(lines), Some(delivery)) = (&mut self.lines, self.unflushed.pop()) else { return Ok(false) };
         loop {
             match lines.next().await? {
                 None => return Ok(false),
-                Some(Verdict::Ack) => self.acking.add(self.consumer.ack(&delivery)),
-                Some(Verdict::Nack) => self.acking.add(self.consumer.nack(&delivery)),
-                Some(Verdict::Extend) => {
-                    self.acking.add(self.consumer.extend(&delivery));
+                Some(Action::Ack) => self.acks.add(self.consumer.ack(&delivery)),
+                Some(Action::Nack) => self.acks.add(self.consumer.nack(&delivery)),
+                Some(Action::Extend) => {
+                    self.acks.add(self.consumer.extend(&delivery));
                     continue;
                 }
             }
@@ -266,18 +269,18 @@ impl Printing {
     }
 }
 
-/// How many messages came and how many wait; nothing unless a person watches.
+/// Shows the message count and the backlog. Hidden unless standard error is a terminal.
 fn progress(console: &Console) -> ProgressBar {
-    if !console.watched {
+    if !console.is_terminal {
         return ProgressBar::hidden();
     }
     let bar = ProgressBar::no_length();
-    let template = "{spinner} {pos} messages, {per_sec}, {msg} behind";
+    let template = "{spinner} {pos} messages, {per_sec}, backlog {msg}";
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_spinner());
     bar.set_style(style);
     bar.enable_steady_tick(Duration::from_millis(200));
     bar
 }
 
-/// The first refusal, and how many there were.
-type Lost = Option<(u64, Error)>;
+/// The number of rejected acks and the first error, if any.
+type RejectedAcks = Option<(u64, Error)>;

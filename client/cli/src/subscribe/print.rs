@@ -1,4 +1,4 @@
-//! A delivered message as a line.
+//! Formats a delivered message as one line of output.
 
 use clap::ValueEnum;
 use meridian_sdk::consumer::{Delivery, Pulled};
@@ -6,19 +6,19 @@ use serde_json::{Map, Value, json};
 
 use crate::read::print::{bytes, properties};
 
-/// What is printed of a message.
+/// The output format of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {
-    /// Its body and a line end
+    /// The body, followed by a newline
     Body,
-    /// A JSON object: topic, partition, offset, attempt, time, key, properties where there are some, body
+    /// A JSON object with topic, partition, offset, attempt, time, key, properties (if any) and body
     Json,
-    /// A JSON object with everything there is
+    /// A JSON object with all fields
     Full,
 }
 
 impl Format {
-    /// The line, without its end.
+    /// Formats the delivery, without a trailing newline.
     pub(super) fn of(self, delivery: &Delivery) -> Vec<u8> {
         match self {
             Format::Body => delivery.body.to_vec(),
@@ -54,7 +54,7 @@ fn full(delivery: &Delivery) -> Map<String, Value> {
     line
 }
 
-/// A pulled message, with the id that acks it.
+/// A pulled message as JSON, with its ack id.
 pub(super) fn pulled(pulled: &Pulled) -> Value {
     let mut line = Map::new();
     line.insert("ack_id".into(), json!(to_hex(&pulled.ack_id)));
@@ -79,7 +79,7 @@ pub(super) fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// As [`to_hex`] wrote it.
+/// The inverse of [`to_hex`]. Returns `None` for invalid input.
 pub(super) fn from_hex(text: &str) -> Option<Vec<u8>> {
     let digits: Option<Vec<u8>> = text.chars().map(|c| c.to_digit(16).map(|digit| digit as u8)).collect();
     let digits = digits.filter(|digits| digits.len() % 2 == 0)?;
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_printed_so_that_they_can_be_read_again() {
+    fn ack_ids_round_trip_through_hex() {
         let id = [0, 0x7f, 0xff, 0x10];
         assert_eq!(to_hex(&id), "007fff10");
         assert_eq!(from_hex("007FFF10").as_deref(), Some(&id[..]));

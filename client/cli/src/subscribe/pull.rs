@@ -1,4 +1,4 @@
-//! `meridian pull`, `meridian ack` and `meridian nack`: messages by single calls, for scripts.
+//! `meridian pull`, `meridian ack` and `meridian nack`: consuming without a stream, for scripts.
 
 use std::time::Duration;
 
@@ -10,21 +10,21 @@ use serde_json::json;
 use super::print;
 use crate::{Console, Failure, GlobalArgs, Output, units};
 
-/// Options of `pull`. What is not acked before its lease ends is delivered again.
+/// Options of `pull`. A message that is not acked before its lease expires is redelivered.
 #[derive(Clone, Debug, Args)]
 pub struct PullArgs {
-    /// The topic: TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
+    /// TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
     topic: String,
-    /// The name of the subscription
+    /// Subscription name
     #[arg(long, value_name = "NAME")]
     subscription: String,
-    /// The most messages
+    /// Maximum number of messages
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     messages_max: u32,
-    /// How long to wait for the first one
+    /// How long to wait for the first message
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = units::period)]
     wait: Duration,
-    /// Only from this partition
+    /// Pull only from this partition
     #[arg(long)]
     partition: Option<u32>,
 }
@@ -32,12 +32,12 @@ pub struct PullArgs {
 /// Options of `ack` and `nack`.
 #[derive(Clone, Debug, Args)]
 pub struct SettleArgs {
-    /// The topic that was pulled from
+    /// Topic that the messages were pulled from
     topic: String,
-    /// The name of the subscription
+    /// Subscription name
     #[arg(long, value_name = "NAME")]
     subscription: String,
-    /// The ids that `pull` printed
+    /// Ack ids printed by `pull`
     #[arg(required = true, value_name = "ID")]
     ack_ids: Vec<String>,
 }
@@ -70,7 +70,7 @@ pub(crate) async fn ack(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let outcomes = client.acknowledge(&args.topic, &args.subscription, ids(&args)?).await?;
-    tell("acked", &args, outcomes, global, console)
+    report("acked", &args, outcomes, global, console)
 }
 
 pub(crate) async fn nack(
@@ -80,19 +80,19 @@ pub(crate) async fn nack(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let outcomes = client.refuse(&args.topic, &args.subscription, ids(&args)?).await?;
-    tell("given back", &args, outcomes, global, console)
+    report("nacked", &args, outcomes, global, console)
 }
 
 fn ids(args: &SettleArgs) -> Result<Vec<Bytes>, Failure> {
     let parse = |text: &String| {
         let wrong =
-            || Failure::local(format!("{text:?} is no id"), "give the ids that `meridian pull` printed");
+            || Failure::local(format!("invalid ack id {text:?}"), "use the ids that `meridian pull` printed");
         print::from_hex(text).map(Bytes::from).ok_or_else(wrong)
     };
     args.ack_ids.iter().map(parse).collect()
 }
 
-fn tell(
+fn report(
     what: &str,
     args: &SettleArgs,
     outcomes: Vec<Result<(), Error>>,

@@ -1,4 +1,4 @@
-//! `meridian subscription lag`: how far behind, once or again and again.
+//! `meridian subscription lag`: shows the backlog, once or repeatedly.
 
 use std::time::Duration;
 
@@ -13,23 +13,23 @@ use crate::table::render;
 use crate::units::{self, human_bytes};
 use crate::{Console, Failure, GlobalArgs, Output};
 
-/// Makes a terminal empty, and goes to its first line.
+/// The ANSI sequence that clears the terminal and moves the cursor to the top.
 const CLEAR: &str = "\x1b[2J\x1b[H";
 
 /// Options of `subscription lag`.
 #[derive(Clone, Debug, Args)]
 pub struct LagArgs {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// The subscription
+    /// Subscription name
     name: String,
-    /// Go on until it is interrupted, with what comes and what is settled in a second
+    /// Refresh until interrupted, and show the messages published and settled per second
     #[arg(long)]
     watch: bool,
-    /// How often
+    /// Refresh interval
     #[arg(long, requires = "watch", value_name = "DURATION", default_value = "1s", value_parser = units::duration)]
     every: Duration,
-    /// End after so many looks
+    /// Stop after this many samples
     #[arg(long, requires = "watch", value_name = "N")]
     looks: Option<u64>,
 }
@@ -55,50 +55,51 @@ async fn watch(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let looks = if args.watch { args.looks.unwrap_or(u64::MAX) } else { 1 };
-    let mut before: Option<Look> = None;
+    let mut before: Option<Sample> = None;
     for number in 1..=looks {
         let found = client.admin().get_subscription(&args.topic, &args.name).await?;
-        let look = Look { found, at: Instant::now() };
-        let rates = look.rates(before.as_ref());
-        let clear = if args.watch && console.watched && global.output == Output::Human { CLEAR } else { "" };
-        let human = format!("{clear}{}", look.table(&rates));
-        console.result(global.output, &human, &look.json(&rates))?;
+        let sample = Sample { found, at: Instant::now() };
+        let rates = sample.rates(before.as_ref());
+        let clear =
+            if args.watch && console.is_terminal && global.output == Output::Human { CLEAR } else { "" };
+        let human = format!("{clear}{}", sample.table(&rates));
+        console.result(global.output, &human, &sample.json(&rates))?;
         console.flush()?;
         if number < looks {
             tokio::time::sleep(args.every).await;
         }
-        before = Some(look);
+        before = Some(sample);
     }
     Ok(())
 }
 
-/// What was seen, and when.
-struct Look {
+/// A subscription's state at one instant.
+struct Sample {
     found: SubscriptionStandings,
     at: Instant,
 }
 
-/// Messages a second: appended, and settled.
+/// Messages appended and settled per second, for each partition.
 type Rates = Vec<Option<(f64, f64)>>;
 
-fn settled(standing: &Standing) -> u64 {
-    standing.log_end.0.saturating_sub(standing.backlog_messages + standing.delayed_messages)
+fn settled(state: &Standing) -> u64 {
+    state.log_end.0.saturating_sub(state.backlog_messages + state.delayed_messages)
 }
 
-impl Look {
-    fn standing(&self, at: usize) -> Option<&Standing> {
+impl Sample {
+    fn state(&self, at: usize) -> Option<&Standing> {
         self.found.partitions.get(at)?.standing.as_ref().ok()?.as_ref()
     }
 
-    /// What changed since the look before. A seek is no rate.
-    fn rates(&self, before: Option<&Look>) -> Rates {
+    /// The rates since the previous sample. A partition with a seek in between has none.
+    fn rates(&self, before: Option<&Sample>) -> Rates {
         let rate = |at: usize| {
-            let (now, then) = (self.standing(at)?, before?.standing(at)?);
+            let (now, then) = (self.state(at)?, before?.state(at)?);
             let seconds = self.at.duration_since(before?.at).as_secs_f64();
             let same = now.seek_epoch == then.seek_epoch && seconds > 0.0;
-            let (came, went) =
+            let (appended, settled_rate) =
                 (now.log_end.0.checked_sub(then.log_end.0)?, settled(now).checked_sub(settled(then))?);
-            same.then_some((came as f64 / seconds, went as f64 / seconds))
+            same.then_some((appended as f64 / seconds, settled_rate as f64 / seconds))
         };
         (0..self.found.partitions.len()).map(rate).collect()
     }
@@ -119,55 +120,59 @@ impl Look {
 
     fn row(&self, at: usize, rate: Option<(f64, f64)>) -> Vec<String> {
         let partition = self.found.partitions[at].partition.to_string();
-        match (self.standing(at), &self.found.partitions[at].standing) {
-            (Some(standing), _) => {
-                let numbers = [standing.leader.0, standing.consumers, standing.backlog_messages];
-                let (bytes, delayed) = (print::bytes(standing), standing.delayed_messages.to_string());
+        match (self.state(at), &self.found.partitions[at].standing) {
+            (Some(state), _) => {
+                let numbers = [state.leader.0, state.consumers, state.backlog_messages];
+                let (bytes, delayed) = (print::bytes(state), state.delayed_messages.to_string());
                 let numbers = numbers.map(|number| number.to_string());
-                let (came, went) = shown(rate);
-                [partition].into_iter().chain(numbers).chain([bytes, delayed, came, went]).collect()
+                let (appended, settled_rate) = format_rates(rate);
+                [partition]
+                    .into_iter()
+                    .chain(numbers)
+                    .chain([bytes, delayed, appended, settled_rate])
+                    .collect()
             }
             (None, Err(why)) => vec![partition, "-".into(), why.clone()],
-            (None, Ok(_)) => vec![partition, "-".into(), "not told yet".into()],
+            (None, Ok(_)) => vec![partition, "-".into(), "not created yet".into()],
         }
     }
 
-    /// Over all partitions that tell.
+    /// The row of totals over the partitions that reported their state.
     fn total(&self, rates: &Rates) -> Vec<String> {
-        let all = || (0..rates.len()).filter_map(|at| self.standing(at));
+        let all = || (0..rates.len()).filter_map(|at| self.state(at));
         let sum = |of: fn(&Standing) -> u64| all().map(of).sum::<u64>();
-        let bytes = sum(|standing| standing.backlog_bytes.unwrap_or(0));
-        let at_most = if all().any(|standing| standing.backlog_bytes_at_most) { "at most " } else { "" };
+        let bytes = sum(|state| state.backlog_bytes.unwrap_or(0));
+        let at_most = if all().any(|state| state.backlog_bytes_at_most) { "at most " } else { "" };
         let known: Vec<(f64, f64)> = rates.iter().copied().flatten().collect();
         let rate =
             (!known.is_empty()).then(|| known.iter().fold((0.0, 0.0), |(a, b), (c, d)| (a + c, b + d)));
-        let (came, went) = shown(rate);
+        let (appended, settled_rate) = format_rates(rate);
         vec![
             "all".into(),
             String::new(),
-            sum(|standing| standing.consumers).to_string(),
-            sum(|standing| standing.backlog_messages).to_string(),
+            sum(|state| state.consumers).to_string(),
+            sum(|state| state.backlog_messages).to_string(),
             format!("{at_most}{}", human_bytes(bytes)),
-            sum(|standing| standing.delayed_messages).to_string(),
-            came,
-            went,
+            sum(|state| state.delayed_messages).to_string(),
+            appended,
+            settled_rate,
         ]
     }
 
     fn json(&self, rates: &Rates) -> Value {
         let partition = |at: usize| {
             let number = self.found.partitions[at].partition;
-            match (self.standing(at), &self.found.partitions[at].standing) {
-                (Some(standing), _) => json!({
+            match (self.state(at), &self.found.partitions[at].standing) {
+                (Some(state), _) => json!({
                     "partition": number,
-                    "leader": standing.leader.0,
-                    "consumers": standing.consumers,
-                    "backlog_messages": standing.backlog_messages,
-                    "backlog_bytes": standing.backlog_bytes,
-                    "backlog_bytes_at_most": standing.backlog_bytes_at_most,
-                    "delayed_messages": standing.delayed_messages,
-                    "appended_per_second": rates[at].map(|(came, _)| came),
-                    "settled_per_second": rates[at].map(|(_, went)| went),
+                    "leader": state.leader.0,
+                    "consumers": state.consumers,
+                    "backlog_messages": state.backlog_messages,
+                    "backlog_bytes": state.backlog_bytes,
+                    "backlog_bytes_at_most": state.backlog_bytes_at_most,
+                    "delayed_messages": state.delayed_messages,
+                    "appended_per_second": rates[at].map(|(appended, _)| appended),
+                    "settled_per_second": rates[at].map(|(_, settled_rate)| settled_rate),
                 }),
                 (None, Err(why)) => json!({ "partition": number, "error": why }),
                 (None, Ok(_)) => json!({ "partition": number, "known": false }),
@@ -181,9 +186,12 @@ impl Look {
     }
 }
 
-fn shown(rate: Option<(f64, f64)>) -> (String, String) {
+fn format_rates(rate: Option<(f64, f64)>) -> (String, String) {
     let show = |rate: f64| format!("{rate:.0}");
-    rate.map_or_else(|| ("-".into(), "-".into()), |(came, went)| (show(came), show(went)))
+    rate.map_or_else(
+        || ("-".into(), "-".into()),
+        |(appended, settled_rate)| (show(appended), show(settled_rate)),
+    )
 }
 
 #[cfg(test)]
@@ -193,7 +201,7 @@ mod tests {
 
     use super::*;
 
-    fn standing(log_end: u64, backlog_messages: u64, seek_epoch: u64) -> Standing {
+    fn partition_state(log_end: u64, backlog_messages: u64, seek_epoch: u64) -> Standing {
         Standing {
             leader: NodeId(2),
             control_index: 1,
@@ -221,7 +229,7 @@ mod tests {
         }
     }
 
-    fn look(at: Instant, standings: Vec<Result<Option<Standing>, String>>) -> Look {
+    fn sample(at: Instant, states: Vec<Result<Option<Standing>, String>>) -> Sample {
         let subscription = SubscriptionInfo {
             topic: TopicName::parse("flights").expect("a name"),
             name: "board".into(),
@@ -230,19 +238,20 @@ mod tests {
             start: Start::Earliest,
             etag: String::new(),
         };
-        let partition = |(standing, partition)| StandingInfo { partition, standing };
-        let partitions = standings.into_iter().zip(0..).map(partition).collect();
-        Look { found: SubscriptionStandings { subscription, partitions }, at }
+        let partition = |(state, partition)| StandingInfo { partition, standing: state };
+        let partitions = states.into_iter().zip(0..).map(partition).collect();
+        Sample { found: SubscriptionStandings { subscription, partitions }, at }
     }
 
     #[test]
-    fn what_comes_and_what_goes_is_told_from_one_look_to_the_next() {
+    fn rates_are_computed_between_samples() {
         let begun = Instant::now();
-        let before = look(begun, vec![Ok(Some(standing(100, 40, 0))), Ok(Some(standing(50, 0, 0)))]);
-        let after = vec![Ok(Some(standing(120, 30, 0))), Ok(Some(standing(60, 55, 1)))];
-        let after = look(begun + Duration::from_secs(2), after);
+        let before =
+            sample(begun, vec![Ok(Some(partition_state(100, 40, 0))), Ok(Some(partition_state(50, 0, 0)))]);
+        let after = vec![Ok(Some(partition_state(120, 30, 0))), Ok(Some(partition_state(60, 55, 1)))];
+        let after = sample(begun + Duration::from_secs(2), after);
         let rates = after.rates(Some(&before));
-        assert_eq!(rates, [Some((10.0, 15.0)), None], "whoever was moved has no rate");
+        assert_eq!(rates, [Some((10.0, 15.0)), None], "a partition with a seek has no rate");
         let table = after.table(&rates);
         let lines: Vec<&str> = table.lines().collect();
         assert!(lines[2].contains("30.0 KiB") && lines[2].trim_end().ends_with("15"), "{table}");
@@ -251,11 +260,11 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_cannot_be_asked_says_so_in_its_line() {
-        let look = look(Instant::now(), vec![Err("no leader".into()), Ok(None)]);
-        let rates = look.rates(None);
-        let table = look.table(&rates);
-        assert!(table.contains("no leader") && table.contains("not told yet"), "{table}");
-        assert_eq!(look.json(&rates)["partitions"][0]["error"], "no leader");
+    fn unavailable_partition_shows_the_reason_in_its_row() {
+        let sample = sample(Instant::now(), vec![Err("no leader".into()), Ok(None)]);
+        let rates = sample.rates(None);
+        let table = sample.table(&rates);
+        assert!(table.contains("no leader") && table.contains("not created yet"), "{table}");
+        assert_eq!(sample.json(&rates)["partitions"][0]["error"], "no leader");
     }
 }

@@ -1,4 +1,4 @@
-//! Subscriptions for people, and as JSON.
+//! Formats subscriptions as text and as JSON.
 
 use meridian_sdk::admin::{
     MovedPartition, Standing, StandingInfo, SubscriptionCreated, SubscriptionInfo, SubscriptionStandings,
@@ -18,12 +18,12 @@ fn kind(kind: SubscriptionKind) -> &'static str {
     }
 }
 
-/// How often a message is tried, and what becomes of it then.
-fn tries(found: &SubscriptionInfo) -> String {
+/// Describes the attempt limit and the dead-letter topic.
+fn attempts(found: &SubscriptionInfo) -> String {
     match (found.settings.rules.attempts_max, &found.settings.dead_letter_topic) {
-        (Some(most), Some(topic)) => format!("{most} attempts, then {topic}"),
-        (Some(most), None) => format!("{most} attempts"),
-        (None, _) => "for ever".into(),
+        (Some(most), Some(topic)) => format!("{most}, then dead-letter to {topic}"),
+        (Some(most), None) => most.to_string(),
+        (None, _) => "unlimited".into(),
     }
 }
 
@@ -31,59 +31,59 @@ pub(super) fn created(created: &SubscriptionCreated) -> String {
     let found = &created.subscription;
     let rules = &found.settings.rules;
     format!(
-        "created subscription {} of {}: {}, lease {}, tries {}",
+        "created subscription {} of {}: {}, lease {}, attempts {}",
         found.name,
         found.topic,
         kind(rules.kind),
         human_age(rules.lease_ms),
-        tries(found)
+        attempts(found)
     )
 }
 
-/// One line for each subscription.
+/// Renders one row per subscription.
 pub(super) fn table(topic: &str, found: &[SubscriptionInfo]) -> String {
     let rows = found.iter().map(|found| {
         let rules = &found.settings.rules;
         let durable = if found.settings.durable { "yes" } else { "no" };
         let (id, kind) = (found.id.0.to_string(), kind(rules.kind).to_string());
-        vec![found.name.clone(), kind, human_age(rules.lease_ms), tries(found), durable.into(), id]
+        vec![found.name.clone(), kind, human_age(rules.lease_ms), attempts(found), durable.into(), id]
     });
     match found.is_empty() {
-        true => format!("no subscriptions; `meridian subscription create {topic} NAME` makes one"),
+        true => format!("no subscriptions; create one with `meridian subscription create {topic} NAME`"),
         false => {
-            render(&["SUBSCRIPTION", "KIND", "LEASE", "TRIES", "DURABLE", "ID"], &rows.collect::<Vec<_>>())
+            render(&["SUBSCRIPTION", "KIND", "LEASE", "ATTEMPTS", "DURABLE", "ID"], &rows.collect::<Vec<_>>())
         }
     }
 }
 
-/// Settings in words.
+/// Describes the settings in one line.
 pub(super) fn settings(found: &SubscriptionInfo) -> String {
     let (rules, settings) = (&found.settings.rules, &found.settings);
     let backoff = match rules.backoff {
         Backoff::Linear { step_ms, max_ms } => {
-            format!("{} more with each attempt, at most {}", human_age(step_ms), human_age(max_ms))
+            format!("linear from {} to {}", human_age(step_ms), human_age(max_ms))
         }
         Backoff::Exponential { first_ms, max_ms } => {
-            format!("{} doubled with each attempt, at most {}", human_age(first_ms), human_age(max_ms))
+            format!("exponential from {} to {}", human_age(first_ms), human_age(max_ms))
         }
     };
     let retry =
-        settings.retry_topic.as_ref().map(|topic| format!(", retries go to {topic}")).unwrap_or_default();
-    let fleeting = if settings.durable {
+        settings.retry_topic.as_ref().map(|topic| format!(", retry topic {topic}")).unwrap_or_default();
+    let lifetime = if settings.durable {
         ""
     } else {
-        ", not durable: retention does not wait for it, and it ends with its last consumer"
+        ", not durable (does not hold back retention; deleted after its last consumer leaves)"
     };
     let idle =
         settings.idle_ms_max.map(|idle| format!(", deleted after {} without a consumer", human_age(idle)));
-    let fleeting = if settings.replicated { ", shared by regions" } else { fleeting };
+    let lifetime = if settings.replicated { ", replicated" } else { lifetime };
     format!(
-        "subscription {} of {}: {}, lease {}, tries {}, waits {backoff}{retry}{fleeting}{}",
+        "subscription {} of {}: {}, lease {}, attempts {}, backoff {backoff}{retry}{lifetime}{}",
         found.name,
         found.topic,
         kind(rules.kind),
         human_age(rules.lease_ms),
-        tries(found),
+        attempts(found),
         idle.unwrap_or_default()
     )
 }
@@ -99,7 +99,7 @@ pub(super) fn describe(found: &SubscriptionStandings) -> String {
         "DELAYED",
         "FLOOR",
         "END",
-        "HOLES",
+        "ACKED RANGES",
         "FAILED",
         "SEEKS",
     ];
@@ -108,75 +108,76 @@ pub(super) fn describe(found: &SubscriptionStandings) -> String {
     format!("{}\n{}{shared}{held}{dropped}", settings(&found.subscription), render(&header, &rows))
 }
 
-/// Where the consumers of a partition are, if regions share the subscription.
+/// Names the region where a partition of a replicated subscription is active.
 fn shared(found: &StandingInfo) -> Option<String> {
     let shared = found.standing.as_ref().ok()?.as_ref()?.shared.as_ref()?;
     let partition = found.partition;
     let active = match &shared.active_region {
-        Some(region) => format!("region {region} has the consumers, epoch {}", shared.epoch),
-        None => "it is not known here yet which region has the consumers".into(),
+        Some(region) => format!("active in region {region}, epoch {}", shared.epoch),
+        None => "the active region is not known yet".into(),
     };
-    let untold = match shared.untold_messages {
+    let unreplicated = match shared.untold_messages {
         0 => String::new(),
-        messages => format!("; {messages} acked messages are not told elsewhere: too many holes"),
+        messages => format!("; {messages} acks are not replicated: too many individually acked ranges"),
     };
-    Some(format!("\npartition {partition}: {active}{untold}"))
+    Some(format!("\npartition {partition}: {active}{unreplicated}"))
 }
 
-/// Where retention waits, in words.
+/// Lists the partitions where subscriptions hold back retention.
 fn held(partitions: &[StandingInfo]) -> String {
     let known = partitions
         .iter()
         .filter_map(|found| Some((found.partition, found.standing.as_ref().ok()?.as_ref()?)));
-    let held = known.filter(|(_, standing)| standing.retention_held_bytes > 0);
-    let line = |(partition, standing): (u32, &Standing)| {
-        let bytes = human_bytes(standing.retention_held_bytes);
+    let held = known.filter(|(_, state)| state.retention_held_bytes > 0);
+    let line = |(partition, state): (u32, &Standing)| {
+        let bytes = human_bytes(state.retention_held_bytes);
         format!(
-            "\npartition {partition}: retention keeps {bytes} that are due, because subscriptions wait for them"
+            "\npartition {partition}: {bytes} past the retention limit are kept for subscription backlogs"
         )
     };
     held.map(line).collect()
 }
 
-/// What retention took from the subscription, in words.
+/// Lists the partitions where retention dropped unsettled messages.
 fn dropped(partitions: &[StandingInfo]) -> String {
     let line = |found: &StandingInfo| {
-        let standing = found.standing.as_ref().ok()?.as_ref()?;
-        let ((from, to), messages) = (standing.dropped?, standing.dropped_messages);
+        let state = found.standing.as_ref().ok()?.as_ref()?;
+        let ((from, to), messages) = (state.dropped?, state.dropped_messages);
         let partition = found.partition;
         Some(format!(
-            "\npartition {partition}: retention took {messages} messages that were not settled, the last of them from offset {from} on and below {to}"
+            "\npartition {partition}: retention dropped {messages} unsettled messages, \
+             most recently from offset {from} up to but excluding {to}"
         ))
     };
     partitions.iter().filter_map(line).collect()
 }
 
-/// What is to be settled, in bytes.
-pub(super) fn bytes(standing: &Standing) -> String {
-    let at_most = if standing.backlog_bytes_at_most { "at most " } else { "" };
-    standing.backlog_bytes.map_or_else(|| "-".into(), |bytes| format!("{at_most}{}", human_bytes(bytes)))
+/// Formats the size of the backlog.
+pub(super) fn bytes(state: &Standing) -> String {
+    let at_most = if state.backlog_bytes_at_most { "at most " } else { "" };
+    state.backlog_bytes.map_or_else(|| "-".into(), |bytes| format!("{at_most}{}", human_bytes(bytes)))
 }
 
 fn row(found: &StandingInfo) -> Vec<String> {
     let partition = found.partition.to_string();
     match &found.standing {
-        Ok(Some(standing)) => {
-            let at_most = if standing.delayed_at_most { "at most " } else { "" };
+        Ok(Some(state)) => {
+            let at_most = if state.delayed_at_most { "at most " } else { "" };
             vec![
                 partition,
-                standing.leader.0.to_string(),
-                standing.consumers.to_string(),
-                standing.backlog_messages.to_string(),
-                bytes(standing),
-                format!("{at_most}{}", standing.delayed_messages),
-                standing.floor.0.to_string(),
-                standing.log_end.0.to_string(),
-                standing.settled_ranges.to_string(),
-                standing.failed_messages.to_string(),
-                standing.seek_epoch.to_string(),
+                state.leader.0.to_string(),
+                state.consumers.to_string(),
+                state.backlog_messages.to_string(),
+                bytes(state),
+                format!("{at_most}{}", state.delayed_messages),
+                state.floor.0.to_string(),
+                state.log_end.0.to_string(),
+                state.settled_ranges.to_string(),
+                state.failed_messages.to_string(),
+                state.seek_epoch.to_string(),
             ]
         }
-        Ok(None) => vec![partition, "-".into(), "not told yet".into()],
+        Ok(None) => vec![partition, "-".into(), "not created yet".into()],
         Err(why) => vec![partition, "-".into(), why.clone()],
     }
 }
@@ -226,10 +227,10 @@ pub(super) fn changed_json(changed: &SubscriptionCreated) -> Value {
     json
 }
 
-pub(super) fn standings_json(found: &SubscriptionStandings) -> Value {
+pub(super) fn describe_json(found: &SubscriptionStandings) -> Value {
     let mut json = to_json(&found.subscription);
     let partition = |found: &StandingInfo| match &found.standing {
-        Ok(Some(standing)) => standing_json(found.partition, standing),
+        Ok(Some(state)) => partition_json(found.partition, state),
         Ok(None) => json!({ "partition": found.partition, "known": false }),
         Err(why) => json!({ "partition": found.partition, "error": why }),
     };
@@ -237,36 +238,37 @@ pub(super) fn standings_json(found: &SubscriptionStandings) -> Value {
     json
 }
 
-fn standing_json(partition: u32, standing: &Standing) -> Value {
-    let settled: Vec<_> = standing.settled.iter().map(|(from, to)| json!([from.0, to.0])).collect();
+fn partition_json(partition: u32, state: &Standing) -> Value {
+    let settled: Vec<_> = state.settled.iter().map(|(from, to)| json!([from.0, to.0])).collect();
+    let hex = |byte: &u8| format!("{byte:02x}");
     json!({
         "partition": partition,
         "known": true,
-        "leader": standing.leader.0,
-        "control_index": standing.control_index,
-        "floor": standing.floor.0,
+        "leader": state.leader.0,
+        "control_index": state.control_index,
+        "floor": state.floor.0,
         "settled": settled,
-        "settled_ranges": standing.settled_ranges,
-        "log_start": standing.log_start.0,
-        "log_end": standing.log_end.0,
-        "backlog_messages": standing.backlog_messages,
-        "backlog_bytes": standing.backlog_bytes,
-        "backlog_bytes_at_most": standing.backlog_bytes_at_most,
-        "retention_held_bytes": standing.retention_held_bytes,
-        "relocated_bytes": standing.relocated_bytes,
-        "delayed_messages": standing.delayed_messages,
-        "delayed_at_most": standing.delayed_at_most,
-        "seek_epoch": standing.seek_epoch,
-        "failed_messages": standing.failed_messages,
-        "dead_letters": standing.dead_letters,
-        "expired_messages": standing.expired_messages,
-        "dropped_messages": standing.dropped_messages,
-        "dropped": standing.dropped.map(|(from, to)| [from.0, to.0]),
-        "consumers": standing.consumers,
-        "unused_ms": standing.unused.as_millis() as u64,
-        "active_region": standing.shared.as_ref().map(|shared| shared.active_region.as_ref().map(|r| r.name())),
-        "epoch": standing.shared.as_ref().map(|shared| shared.epoch),
-        "digest": standing.shared.as_ref().map(|shared| shared.digest.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
+        "settled_ranges": state.settled_ranges,
+        "log_start": state.log_start.0,
+        "log_end": state.log_end.0,
+        "backlog_messages": state.backlog_messages,
+        "backlog_bytes": state.backlog_bytes,
+        "backlog_bytes_at_most": state.backlog_bytes_at_most,
+        "retention_held_bytes": state.retention_held_bytes,
+        "relocated_bytes": state.relocated_bytes,
+        "delayed_messages": state.delayed_messages,
+        "delayed_at_most": state.delayed_at_most,
+        "seek_epoch": state.seek_epoch,
+        "failed_messages": state.failed_messages,
+        "dead_letters": state.dead_letters,
+        "expired_messages": state.expired_messages,
+        "dropped_messages": state.dropped_messages,
+        "dropped": state.dropped.map(|(from, to)| [from.0, to.0]),
+        "consumers": state.consumers,
+        "unused_ms": state.unused.as_millis() as u64,
+        "active_region": state.shared.as_ref().map(|shared| shared.active_region.as_ref().map(|r| r.name())),
+        "epoch": state.shared.as_ref().map(|shared| shared.epoch),
+        "digest": state.shared.as_ref().map(|shared| shared.digest.iter().map(hex).collect::<String>()),
     })
 }
 

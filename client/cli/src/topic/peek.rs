@@ -6,24 +6,24 @@ use meridian_sdk::{Client, Item, Record, Start};
 use crate::read::print::Format;
 use crate::{Console, Failure, GlobalArgs, units};
 
-/// Options of `topic peek`. Without --partition each of them is looked at.
+/// Options of `topic peek`. Without --partition, all partitions are shown.
 #[derive(Clone, Debug, Args)]
 pub struct PeekArgs {
-    /// The topic
+    /// Topic name
     name: String,
-    /// Only this partition
+    /// Show only this partition
     #[arg(long)]
     partition: Option<u32>,
-    /// What this subscription has before it, instead of what is in the log: neither settled, nor delayed, nor expired
+    /// Show this subscription's next messages, leaving out settled, delayed and expired ones
     #[arg(long, value_name = "NAME", conflicts_with = "from")]
     subscription: Option<String>,
-    /// How many messages of each partition
+    /// Maximum number of messages per partition
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     messages: u32,
-    /// Where to begin: earliest, an offset such as 42, a time such as 2026-01-31T12:00:00Z, or an age such as -1h
+    /// Start position: earliest, an offset such as 42, a time such as 2026-01-31T12:00:00Z, or an age such as -1h
     #[arg(long, default_value = "earliest", allow_hyphen_values = true, value_parser = units::start)]
     from: Start,
-    /// What is printed of a message
+    /// Output format of each message
     #[arg(long, value_enum, default_value_t = Format::Json)]
     format: Format,
 }
@@ -34,9 +34,9 @@ pub(super) async fn run(
     global: &GlobalArgs,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let partitions = match args.partition {
-        Some(partition) => partition..partition + 1,
-        None => 0..client.admin().get_topic(&args.name).await?.partitions.len() as u32,
+    let partitions: Vec<u32> = match args.partition {
+        Some(partition) => vec![partition],
+        None => (0..client.admin().get_topic(&args.name).await?.partitions.len() as u32).collect(),
     };
     for partition in partitions {
         for record in next(&args, partition, client, global, console).await? {
@@ -58,7 +58,9 @@ async fn next(
         let peeked = client.peek(&args.name, partition, subscription, args.messages as usize).await?;
         if peeked.is_cut {
             let text = format!(
-                "partition {partition}: there are others that were not looked at: behind much that is settled, or carried up the log"
+                "topic {}, partition {partition}: subscription {subscription} has more messages that are not shown, \
+                 because they follow a long run of settled messages or retention has relocated them",
+                args.name
             );
             console.warn(global.output, &text);
         }

@@ -1,22 +1,22 @@
-//! The commands as a user types them, against a cluster in memory.
+//! Topic, tenant, namespace, publish and consume commands, against an in-memory cluster.
 
 use std::io::{self, Write};
 
 use crate::fake_cluster::{FakeCluster, Fault};
-use crate::typing::{CommandLine, Sink, run, run_at};
+use crate::runner::{CommandLine, Sink, run, run_at};
 use clap::Parser;
 use meridian_cli::{Console, run_on};
 use meridian_sdk::Reason;
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn topics_live_and_die() {
+async fn topic_is_created_updated_and_deleted() {
     let cluster = FakeCluster::start(3).await;
     let created =
         run(&cluster, &["topic", "create", "flights", "--partitions", "4", "--retention-age", "7d"]).await;
     assert_eq!(
         (created.code, created.out.trim()),
-        (0, "created topic flights: partitions 4, copies 3, keeps 7days")
+        (0, "created topic flights: partitions 4, replicas 3, retention 7days")
     );
     let listed = run(&cluster, &["topic", "list"]).await;
     assert!(listed.out.contains("flights") && listed.out.contains("7days"), "{}", listed.out);
@@ -34,7 +34,7 @@ async fn topics_live_and_die() {
     let delivery = json!({ "delay_ms_max": 2_592_000_000u64, "ttl_ms": 3_600_000 });
     assert_eq!(run(&cluster, &line).await.json()["delivery"], delivery);
     let kept = run(&cluster, &["topic", "update", "flights", "--delay-max", "none"]).await;
-    assert!(kept.out.contains("messages live 1h") && !kept.out.contains("delays"), "{}", kept.out);
+    assert!(kept.out.contains("TTL 1h") && !kept.out.contains("maximum delay"), "{}", kept.out);
     let more = run(&cluster, &["topic", "add-partitions", "flights", "--total", "6"]).await;
     assert!(more.err.starts_with("warning: keys re-route"), "{}", more.err);
     let described = run(&cluster, &["topic", "describe", "flights"]).await;
@@ -42,7 +42,7 @@ async fn topics_live_and_die() {
     let deleted = run(&cluster, &["topic", "delete", "flights"]).await;
     assert_eq!(deleted.out.trim(), "deleted topic flights");
     let gone = run(&cluster, &["topic", "describe", "flights", "--output", "json"]).await;
-    let error: Value = serde_json::from_str(&gone.err).expect("JSON on the second stream");
+    let error: Value = serde_json::from_str(&gone.err).expect("JSON on standard error");
     assert_eq!(
         (gone.code, &error["error"]["reason"], &error["error"]["retryable"]),
         (1, &json!("NOT_FOUND"), &json!(false))
@@ -73,25 +73,24 @@ async fn tenants_namespaces_and_status() {
 }
 
 #[tokio::test]
-async fn a_namespace_says_what_its_topics_do_not() {
+async fn namespace_policy_sets_topic_defaults() {
     let cluster = FakeCluster::with_topic(1).await;
     let shown = run(&cluster, &["namespace", "policy", "default"]).await;
     assert_eq!(
         shown.out.trim(),
-        "messages of default/default are delayed at most seven days and live for ever; a backlog stays until it is \
-         settled"
+        "namespace default/default: maximum delay 7days, TTL none, backlog kept until settled"
     );
     let line = ["namespace", "policy", "default", "--ttl", "1h", "--backlog", "drop", "--output", "json"];
     let set = run(&cluster, &line).await.json();
     assert_eq!((&set["backlog"], &set["delivery"]["ttl_ms"]), (&json!("drop"), &json!(3_600_000)));
     let kept = run(&cluster, &["namespace", "policy", "default", "--delay-max", "30d"]).await;
-    assert!(kept.out.contains("live 1h") && kept.out.contains("goes when retention is due"), "{}", kept.out);
+    assert!(kept.out.contains("TTL 1h") && kept.out.contains("dropped by retention"), "{}", kept.out);
     let topic = run(&cluster, &["topic", "describe", "t"]).await;
-    assert!(topic.out.contains("messages live 1h"), "{}", topic.out);
+    assert!(topic.out.contains("TTL 1h"), "{}", topic.out);
 }
 
 #[tokio::test]
-async fn lines_go_in_and_come_out_in_order_of_their_keys() {
+async fn published_lines_are_read_back_in_key_order() {
     let cluster = FakeCluster::start(3).await;
     let mut file = tempfile::NamedTempFile::new().expect("a file");
     for number in 0..1_000 {
@@ -114,7 +113,7 @@ async fn lines_go_in_and_come_out_in_order_of_their_keys() {
 }
 
 #[tokio::test]
-async fn messages_from_the_command_line_and_every_way_to_print_them() {
+async fn message_arguments_are_published_and_printed_in_every_format() {
     let cluster = FakeCluster::with_topic(1).await;
     let line = [
         "publish",
@@ -142,7 +141,7 @@ async fn messages_from_the_command_line_and_every_way_to_print_them() {
 }
 
 #[tokio::test]
-async fn failures_say_what_to_do_and_have_their_exit_code() {
+async fn failures_have_hints_and_exit_codes() {
     let nobody = run_at("127.0.0.1:1", &["status"]).await;
     assert_eq!(nobody.code, 3);
     assert!(nobody.err.contains("127.0.0.1:1") && nobody.err.contains("meridian dev"), "{}", nobody.err);
@@ -154,7 +153,7 @@ async fn failures_say_what_to_do_and_have_their_exit_code() {
     assert!(missing.code == 1 && missing.err.contains("/does/not/exist"), "{}", missing.err);
     let not_json = run(&cluster, &["publish", "t", "--message", "{}", "--key-field", "origin"]).await;
     assert!(
-        not_json.code == 1 && not_json.err.contains("line 1") && not_json.err.contains("origin"),
+        not_json.code == 1 && not_json.err.contains("--message: line 1") && not_json.err.contains("origin"),
         "{}",
         not_json.err
     );
@@ -167,7 +166,7 @@ async fn failures_say_what_to_do_and_have_their_exit_code() {
 }
 
 #[tokio::test]
-async fn a_reader_that_went_away_is_no_error() {
+async fn closed_output_is_not_an_error() {
     struct Closed;
     impl Write for Closed {
         fn write(&mut self, _: &[u8]) -> io::Result<usize> {
@@ -188,7 +187,7 @@ async fn a_reader_that_went_away_is_no_error() {
 }
 
 #[test]
-fn wrong_usage_is_refused_before_anything_happens() {
+fn invalid_usage_is_rejected_by_the_parser() {
     for line in [
         vec!["topic", "create", "t", "--partitions", "0"],
         vec!["topic", "create", "t", "--retention-age", "soon"],
@@ -204,7 +203,7 @@ fn wrong_usage_is_refused_before_anything_happens() {
 }
 
 #[tokio::test]
-async fn a_subscription_is_printed_and_what_was_printed_is_acked() {
+async fn subscribe_acks_the_messages_it_prints() {
     let cluster = FakeCluster::with_topic(1).await;
     let publish = ["publish", "t", "--key", "k", "--message", "a", "--message", "b", "--message", "c"];
     assert_eq!(run(&cluster, &publish).await.code, 0);
@@ -222,7 +221,7 @@ async fn a_subscription_is_printed_and_what_was_printed_is_acked() {
 }
 
 #[tokio::test]
-async fn pulled_messages_are_acked_and_given_back_by_their_ids() {
+async fn pulled_messages_are_acked_and_nacked_by_id() {
     let cluster = FakeCluster::with_topic(1).await;
     let publish = ["publish", "t", "--message", "a", "--message", "b"];
     assert_eq!(run(&cluster, &publish).await.code, 0);
@@ -237,7 +236,17 @@ async fn pulled_messages_are_acked_and_given_back_by_their_ids() {
     let again = run(&cluster, &[&pull[..], &["--output", "json"]].concat()).await.json();
     assert_eq!((&again["body"], &again["attempt"]), (&json!("b"), &json!(2)));
     let late = run(&cluster, &["nack", "t", "--subscription", "s", ids[0]]).await;
-    assert_eq!((late.code, late.out.trim()), (1, "given back: 0 of 1"));
+    assert_eq!((late.code, late.out.trim()), (1, "nacked: 0 of 1"));
     assert!(late.err.contains("error:"), "{}", late.err);
     assert_eq!(run(&cluster, &["ack", "t", "--subscription", "s", "what"]).await.code, 1);
+}
+
+#[tokio::test]
+async fn peek_rejects_the_largest_partition_number_as_out_of_range() {
+    let cluster = FakeCluster::start(1).await;
+    let created = run(&cluster, &["topic", "create", "flights"]).await;
+    assert_eq!(created.code, 0, "{}", created.err);
+    let peeked = run(&cluster, &["topic", "peek", "flights", "--partition", "4294967295"]).await;
+    assert_eq!((peeked.code, peeked.out.as_str()), (2, ""), "{}", peeked.err);
+    assert!(peeked.err.contains("4294967295 is out of range"), "{}", peeked.err);
 }

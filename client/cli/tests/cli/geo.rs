@@ -1,9 +1,9 @@
-//! The commands about other regions as a user types them, against a cluster in memory.
+//! The geo-replication commands, against an in-memory cluster.
 
 use std::io::Write;
 
 use crate::fake_cluster::FakeCluster;
-use crate::typing::{parsed, run};
+use crate::runner::{parsed, run};
 use meridian_proto::admin::set_routes_request::Shape;
 use meridian_proto::admin::{AggregationRoutes, ArrivingLog, RegionList, StarRoutes, TenantHome};
 use serde_json::json;
@@ -18,26 +18,26 @@ fn file(text: &str) -> (NamedTempFile, String) {
 
 fn secrets(cluster: &FakeCluster) -> (String, Vec<String>) {
     cluster
-        .with(|state| state.geo.secrets.first().map(|(_, shown, believed)| (shown.clone(), believed.clone())))
+        .with(|state| state.geo.secrets.first().map(|(_, shown, accepted)| (shown.clone(), accepted.clone())))
         .expect("a link")
 }
 
 #[tokio::test]
-async fn a_link_is_added_changed_paused_and_removed() {
+async fn link_is_added_updated_paused_and_removed() {
     let cluster = FakeCluster::start(3).await;
     let (_keep, path) = file("first\n");
     let line = ["geo", "link", "add", "us", "--endpoint", "us-1:7175", "--endpoint", "us-2:7175"];
     let more = ["--token-file", &path, "--cap", "50MiB", "--from", "now"];
     let added = run(&cluster, &[&line[..], &more].concat()).await;
-    let said =
-        "added the link to us: at most 50.0 MiB/s, from 77ms, shows one, believes 1, at us-1:7175,us-2:7175";
-    assert_eq!((added.code, added.out.trim()), (0, said), "{}", added.err);
-    assert_eq!(secrets(&cluster), ("first".into(), vec!["first".into()]), "the shared one is believed too");
+    let text = "added the link to us: cap 50.0 MiB/s, from 77ms, presents a token, accepts 1, \
+         endpoints us-1:7175,us-2:7175";
+    assert_eq!((added.code, added.out.trim()), (0, text), "{}", added.err);
+    assert_eq!(secrets(&cluster), ("first".into(), vec!["first".into()]), "the token is also accepted");
     let again = run(&cluster, &line).await;
     assert!(again.code == 1 && again.err.contains("exists already"), "{}", again.err);
 
     let paused = run(&cluster, &["geo", "link", "pause", "us"]).await;
-    assert!(paused.out.starts_with("paused the link to us: paused, at most"), "{}", paused.out);
+    assert!(paused.out.starts_with("paused the link to us: paused, cap"), "{}", paused.out);
     let listed = run(&cluster, &["geo", "link", "list"]).await;
     assert!(listed.out.starts_with("this region is eu\n"), "{}", listed.out);
     assert!(listed.out.contains("paused") && !listed.out.contains("first"), "{}", listed.out);
@@ -46,7 +46,7 @@ async fn a_link_is_added_changed_paused_and_removed() {
         ["geo", "link", "update", "us", "--cap", "none", "--endpoint", "us-3:7175", "--output", "json"];
     let updated = run(&cluster, &line).await.json();
     assert_eq!((&updated["bytes_per_second"], &updated["paused"]), (&json!(null), &json!(false)));
-    assert_eq!(updated["endpoints"], json!(["us-3:7175"]), "in place of those before");
+    assert_eq!(updated["endpoints"], json!(["us-3:7175"]), "the old endpoints are replaced");
 
     let removed = run(&cluster, &["geo", "link", "remove", "us"]).await;
     assert_eq!(removed.out.trim(), "removed the link to us");
@@ -55,13 +55,13 @@ async fn a_link_is_added_changed_paused_and_removed() {
 }
 
 #[tokio::test]
-async fn a_token_is_rotated_in_three_steps_and_never_printed() {
+async fn token_is_rotated_in_three_steps_and_never_printed() {
     let cluster = FakeCluster::start(3).await;
     let ((_old, old), (_new, new)) = (file("old"), file("  new\n"));
     let add = ["geo", "link", "add", "us", "--endpoint", "us-1:7175", "--token-file", &old];
     assert_eq!(run(&cluster, &add).await.code, 0);
-    let mut said = String::new();
-    for (step, shown, believed) in [
+    let mut text = String::new();
+    for (step, shown, accepted) in [
         (&["--accept-token-file", &new][..], "old", &["new", "old"][..]),
         (&["--token-file", &new], "new", &["new", "old"]),
         (&["--finish"], "new", &["new"]),
@@ -69,15 +69,15 @@ async fn a_token_is_rotated_in_three_steps_and_never_printed() {
         let line = [&["geo", "link", "rotate-token", "us"], step].concat();
         let ran = run(&cluster, &line).await;
         assert_eq!(ran.code, 0, "{}", ran.err);
-        let believed = believed.iter().map(ToString::to_string).collect();
-        assert_eq!(secrets(&cluster), (shown.to_owned(), believed), "after {step:?}");
-        said += &ran.out;
+        let accepted = accepted.iter().map(ToString::to_string).collect();
+        assert_eq!(secrets(&cluster), (shown.to_owned(), accepted), "after {step:?}");
+        text += &ran.out;
     }
-    assert!(!said.contains("new") && !said.contains("old"), "{said}");
+    assert!(!text.contains("new") && !text.contains("old"), "{text}");
 }
 
 #[tokio::test]
-async fn a_token_file_that_cannot_be_used_is_named() {
+async fn unusable_token_file_is_named_in_the_error() {
     let cluster = FakeCluster::start(3).await;
     let (_keep, empty) = file(" \n");
     for (path, why) in [("/nowhere", "cannot be read"), (empty.as_str(), "is empty")] {
@@ -89,13 +89,13 @@ async fn a_token_file_that_cannot_be_used_is_named() {
 }
 
 #[tokio::test]
-async fn routes_are_told_by_their_shape() {
+async fn route_set_sends_each_topology() {
     let cluster = FakeCluster::start(3).await;
     let shown = run(&cluster, &["geo", "route", "show"]).await;
-    assert!(shown.out.starts_with("route epoch 1: each region ships to each one"), "{}", shown.out);
+    assert!(shown.out.starts_with("route epoch 1: full mesh"), "{}", shown.out);
     let list = |names: &[&str]| RegionList { regions: names.iter().map(ToString::to_string).collect() };
     let around = || vec!["eu".to_owned(), "ap".to_owned()];
-    for (said, shape) in [
+    for (text, shape) in [
         (["--mesh", "eu,us,ap"], Shape::Mesh(list(&["eu", "us", "ap"]))),
         (["--chain", "eu,us,ap"], Shape::Chain(list(&["eu", "us", "ap"]))),
         (
@@ -104,38 +104,39 @@ async fn routes_are_told_by_their_shape() {
         ),
         (["--star", "us:eu,ap"], Shape::Star(StarRoutes { centre: "us".into(), around: around() })),
     ] {
-        let set = run(&cluster, &[&["geo", "route", "set"], &said[..], &["--epoch", "2"]].concat()).await;
+        let set = run(&cluster, &[&["geo", "route", "set"], &text[..], &["--epoch", "2"]].concat()).await;
         assert_eq!(set.code, 0, "{}", set.err);
         assert_eq!(cluster.with(|state| state.geo.shape.clone()), Some(shape));
     }
     let shown = run(&cluster, &["geo", "route", "show"]).await;
-    assert_eq!(
-        shown.out,
-        "route epoch 2\nMESSAGES OF  TO  SHIPPED BY\neu           us  eu\nap           us  ap\n"
-    );
+    assert_eq!(shown.out, "route epoch 2\nORIGIN  TO  SENT BY\neu      us  eu\nap      us  ap\n");
     let json = run(&cluster, &["geo", "route", "show", "--output", "json"]).await.json();
     assert_eq!((&json["epoch"], &json["legs"][1]["origin"]), (&json!(2), &json!("ap")));
 }
 
 #[tokio::test]
-async fn a_namespace_says_where_its_messages_go() {
+async fn namespace_regions_are_shown_and_set() {
     let cluster = FakeCluster::start(3).await;
     let nothing = run(&cluster, &["namespace", "regions", "acme/air"]).await;
-    assert_eq!(nothing.out.trim(), "messages of acme/air stay in this region");
+    assert_eq!(nothing.out.trim(), "namespace acme/air is not replicated to other regions");
     let line = ["namespace", "regions", "acme/air", "--regions", "eu,us", "--allowed", "eu,us"];
     let set = run(&cluster, &line).await;
-    assert_eq!(set.out.trim(), "messages of acme/air go to eu,us, and may be in eu,us");
-    assert!(set.err.starts_with("warning: 2 partitions do not follow yet"), "{}", set.err);
+    assert_eq!(set.out.trim(), "namespace acme/air replicates to eu,us; allowed in eu,us");
+    assert!(
+        set.err.starts_with("warning: 2 partitions of namespace acme/air have not applied"),
+        "{}",
+        set.err
+    );
     let narrowed =
         run(&cluster, &["namespace", "regions", "acme/air", "--regions", "eu", "--output", "json"]).await;
-    assert_eq!(narrowed.json()["allowed"], json!(["eu", "us"]), "what is not said stays");
+    assert_eq!(narrowed.json()["allowed"], json!(["eu", "us"]), "an omitted option is unchanged");
     let line = ["namespace", "regions", "acme/air", "--regions", "eu,us", "--allowed-anywhere"];
     let anywhere = run(&cluster, &line).await;
-    assert_eq!(anywhere.out.trim(), "messages of acme/air go to eu,us, and may be anywhere");
+    assert_eq!(anywhere.out.trim(), "namespace acme/air replicates to eu,us; allowed in any region");
 }
 
 #[tokio::test]
-async fn a_publisher_names_regions_for_all_its_messages() {
+async fn publish_regions_apply_to_every_message() {
     let cluster = FakeCluster::with_topic(1).await;
     let line = ["publish", "t", "--message", "a", "--message", "b", "--regions", "us,eu,us"];
     assert_eq!(run(&cluster, &line).await.code, 0);
@@ -152,7 +153,7 @@ async fn a_publisher_names_regions_for_all_its_messages() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_before_anything_happens() {
+fn invalid_geo_usage_is_rejected_by_the_parser() {
     for line in [
         &["geo", "link", "add", "us"][..],
         &["geo", "link", "add", "u s", "--endpoint", "h:1"],
@@ -177,7 +178,7 @@ fn home(tenant: &str, home: &str) -> TenantHome {
 }
 
 #[tokio::test]
-async fn the_home_of_a_tenant_is_shown_handed_over_and_promoted() {
+async fn tenant_home_is_listed_moved_and_promoted() {
     let cluster = FakeCluster::start(3).await;
     let orphaned_topics = vec!["tenants/acme/namespaces/air/topics/late".to_owned()];
     let misfits = vec!["namespace sea: there is no link to ap: add it first".to_owned()];
@@ -186,15 +187,20 @@ async fn the_home_of_a_tenant_is_shown_handed_over_and_promoted() {
     let listed = run(&cluster, &["geo", "home", "list"]).await;
     let expected = "this region is eu\n\
         TENANT   HOME  EPOCH  STATE               ORPHANS\n\
-        acme     us    1      does not fit here   1\n\
-        default  eu    1      decides here        0\n\
+        acme     us    1      cannot be applied   1\n\
+        default  eu    1      home                0\n\
         acme: namespace sea: there is no link to ap: add it first\n\
         orphaned: tenants/acme/namespaces/air/topics/late\n";
     let spaced = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     assert_eq!(spaced(&listed.out), spaced(expected), "{}", listed.err);
 
     let moved = run(&cluster, &["geo", "home", "move", "--to", "us"]).await;
-    assert!(moved.out.starts_with("what default shares goes from eu to us"), "{}{}", moved.out, moved.err);
+    assert!(
+        moved.out.starts_with("moving the home of tenant default from eu to us"),
+        "{}{}",
+        moved.out,
+        moved.err
+    );
     let refused = run(&cluster, &["geo", "home", "move", "acme", "--to", "ap"]).await;
     assert!(refused.code == 1 && refused.err.contains("its home is us"), "{}", refused.err);
     let json = run(&cluster, &["geo", "home", "promote", "acme", "--output", "json"]).await.json();
@@ -202,23 +208,23 @@ async fn the_home_of_a_tenant_is_shown_handed_over_and_promoted() {
 }
 
 #[tokio::test]
-async fn an_orphaned_topic_is_adopted_or_dropped() {
+async fn orphaned_topic_is_adopted_or_dropped() {
     let cluster = FakeCluster::start(3).await;
     let adopted = run(&cluster, &["geo", "home", "adopt", "acme/air/late"]).await;
-    assert_eq!(adopted.out.trim(), "acme/air/late is offered to its home");
+    assert_eq!(adopted.out.trim(), "offered topic acme/air/late to its home region");
     let dropped = run(&cluster, &["geo", "home", "drop", "other"]).await;
-    assert_eq!(dropped.out.trim(), "other is being deleted");
+    assert_eq!(dropped.out.trim(), "deleting topic other");
     let settled = cluster.with(|state| state.geo.settled.clone());
     assert_eq!(settled, [("acme/air/late".to_owned(), true), ("other".to_owned(), false)]);
 }
 
 #[tokio::test]
-async fn an_audit_says_where_histories_part_and_which_disk_has_changed() {
+async fn audit_reports_divergence_and_corruption() {
     let cluster = FakeCluster::start(3).await;
     assert_eq!(run(&cluster, &["topic", "create", "t", "--partitions", "2"]).await.code, 0);
     let nothing = run(&cluster, &["geo", "audit"]).await;
     assert!(
-        nothing.code == 0 && nothing.out.contains("no topic here goes to another region"),
+        nothing.code == 0 && nothing.out.contains("no topic is replicated to another region"),
         "{}",
         nothing.out
     );
@@ -240,7 +246,7 @@ async fn an_audit_says_where_histories_part_and_which_disk_has_changed() {
 }
 
 #[tokio::test]
-async fn an_audit_goes_on_without_a_region_that_does_not_answer_and_says_so() {
+async fn audit_reports_and_skips_an_unavailable_region() {
     let cluster = FakeCluster::start(3).await;
     assert_eq!(run(&cluster, &["topic", "create", "t", "--partitions", "2"]).await.code, 0);
     for region in ["ap", "us"] {
@@ -256,7 +262,7 @@ async fn an_audit_goes_on_without_a_region_that_does_not_answer_and_says_so() {
 }
 
 #[tokio::test]
-async fn a_lost_region_is_given_up_with_word_of_what_is_missing() {
+async fn failover_reports_the_missing_messages() {
     let cluster = FakeCluster::start(3).await;
     run(&cluster, &["geo", "link", "add", "us", "--endpoint", "us-1:7175"]).await;
     let heard = ArrivingLog {
@@ -276,19 +282,19 @@ async fn a_lost_region_is_given_up_with_word_of_what_is_missing() {
         state.geo.homes = vec![home("acme", "us"), home("default", "eu")];
         state.geo.last_heard = vec![earlier, heard];
     });
-    let told = run(&cluster, &["geo", "failover", "us"]).await;
-    assert_eq!(told.code, 0, "{}", told.err);
-    let longest = "in the last 1m 1s is not known";
-    for part in ["7 messages", "2.0 KiB", longest, "orders", "what acme shares is decided here"] {
-        assert!(told.out.contains(part), "{part}: {}", told.out);
+    let failover = run(&cluster, &["geo", "failover", "us"]).await;
+    assert_eq!(failover.code, 0, "{}", failover.err);
+    let longest = "in the last 1m 1s is unknown";
+    for part in ["7 messages", "2.0 KiB", longest, "orders", "is the home of tenant acme"] {
+        assert!(failover.out.contains(part), "{part}: {}", failover.out);
     }
-    assert!(!told.out.contains("default shares"), "its home is here already");
+    assert!(!failover.out.contains("home of tenant default"), "its home is here already");
     let listed = run(&cluster, &["geo", "link", "list"]).await;
-    assert!(listed.out.contains("given up"), "{}", listed.out);
+    assert!(listed.out.contains("failed over"), "{}", listed.out);
     let json = run(&cluster, &["geo", "failover", "us", "--output", "json"]).await.json();
     assert_eq!((&json["tail"][1]["messages"], &json["tail"][1]["unknown_ms"]), (&json!(7), &json!(61_000)));
     run(&cluster, &["geo", "failback", "us"]).await;
-    assert!(!run(&cluster, &["geo", "link", "list"]).await.out.contains("given up"));
+    assert!(!run(&cluster, &["geo", "link", "list"]).await.out.contains("failed over"));
     let unknown = run(&cluster, &["geo", "failover", "ap"]).await;
     assert_eq!(unknown.code, 1, "{}", unknown.out);
 }

@@ -1,8 +1,8 @@
-//! The commands, as they are typed.
+//! Tests of the client commands, from the command line to the printed output.
 
 mod commands;
 #[path = "../../../sdk/tests/sdk/fake_cluster/mod.rs"]
 mod fake_cluster;
 mod geo;
 mod nodes;
-mod typing;
+mod runner;

@@ -1,4 +1,4 @@
-//! Whether two regions have the same of a partition's logs, and whether disks still hold what was written.
+//! Audits logs: compares them between regions, and rehashes them from disk.
 
 use futures::FutureExt;
 use meridian_model::{LogId, NodeId, Offset, Region};
@@ -9,61 +9,63 @@ use super::geo::service;
 use crate::Error;
 use crate::metadata::log_id;
 
-/// What two regions have of one log.
+/// The comparison of one log between the local region and a remote one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ComparedLog {
-    /// Which.
+    /// The log id.
     pub log: LogId,
-    /// The region whose log it is.
+    /// The region where the log's messages were published.
     pub origin: String,
-    /// Where it ends here.
+    /// The log's end in the local region.
     pub end_here: Offset,
-    /// Where it ends there. `None`: nothing of it is there.
+    /// The log's end in the remote region, or `None` if that has none of it.
     pub end_there: Option<Offset>,
-    /// Everything below is the same. `None`: there is nothing that both have.
+    /// The regions agree below this offset. `None` if they have no offsets in common.
     pub same_to: Option<Offset>,
-    /// The first difference lies behind `same_to`, and not behind this. `None`: whatever both have is the same.
+    /// The first difference lies after `same_to` and no later than this offset. `None` if all common offsets agree.
     pub differs_at: Option<Offset>,
-    /// Offsets that one of both took without comparing histories: what lies before is not proved by what lies behind.
+    /// The number of offsets that either region accepted without comparing hash chains. Agreement after them proves
+    /// nothing about earlier offsets.
     pub unverified: u64,
 }
 
-/// A part of one node's copy of a log, hashed anew.
+/// The result of rehashing a part of one replica's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScrubbedPart {
-    /// Up to where everything was looked at, and is as it was. The next part begins here.
+    /// The log was verified up to this offset, where the next part starts.
     pub to: Offset,
-    /// Where the log ends on that node. Reached, nothing is left.
+    /// The log's end on that node. The scrub is complete when `to` reaches it.
     pub end: Offset,
-    /// Batches that were hashed.
+    /// The number of batches hashed.
     pub batches: u64,
-    /// Their bytes.
+    /// The bytes hashed.
     pub bytes: u64,
-    /// Offsets of which nothing is stored there, so that nothing can be said of them.
+    /// The number of offsets that the replica does not store and so could not verify.
     pub unverifiable: u64,
-    /// The first thing that is wrong, behind `to`. `None`: nothing is.
+    /// A description of the first corruption after `to`, if any was found.
     pub damage: Option<String>,
 }
 
 impl Admin {
-    /// Compares every log of a partition with what another region has of it, by hash chains: seconds, whatever the size.
-    /// Needs a link to that region, and no leader on either side.
+    /// Compares every log of a partition with another region by their hash chains, which takes seconds at any size. It
+    /// needs a link to that region, but no leader on either side.
     pub async fn compare_logs(
         &self,
         topic: &str,
         partition: u32,
         region: &Region,
     ) -> Result<Vec<ComparedLog>, Error> {
+        let what = format!("compare {topic} partition {partition} with region {region}");
         let request = wire::CompareLogsRequest { topic: topic.into(), partition, region: region.to_string() };
-        let call = self.shared.call("compare logs", |channel| {
+        let call = self.shared.call(&what, |channel| {
             let request = request.clone();
             async move { service(channel).compare_logs(request).await }.boxed()
         });
         call.await?.logs.into_iter().map(compared).collect()
     }
 
-    /// Reads a part of a node's copy of a log from its disk and hashes it: about as much as takes a moment. `log` of
-    /// `None` is the partition's own one. To be called again from `to` on until that is the end.
+    /// Reads a small part of a log from the disk of `node` and verifies its hashes. A `log` of `None` means the
+    /// partition's own log. To scrub the whole log, repeat the call from the returned `to` until that reaches `end`.
     pub async fn scrub_log(
         &self,
         topic: &str,
@@ -72,10 +74,11 @@ impl Admin {
         node: NodeId,
         from: Offset,
     ) -> Result<ScrubbedPart, Error> {
+        let what = format!("scrub {topic} partition {partition} on node {}", node.0);
         let log_id = log.map(|log| log.0.to_vec().into()).unwrap_or_default();
         let (topic, node, from) = (topic.into(), node.0, from.0);
         let request = wire::ScrubLogRequest { topic, partition, log_id, node, from };
-        let call = self.shared.call("scrub a log", |channel| {
+        let call = self.shared.call(&what, |channel| {
             let request = request.clone();
             async move { service(channel).scrub_log(request).await }.boxed()
         });

@@ -1,4 +1,4 @@
-//! Going on without a region that is lost, and with it again.
+//! Fails over from a lost region, and fails back when it returns.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,48 +10,49 @@ use meridian_proto::admin as wire;
 use super::{Admin, GeoStatus, HeardLog, HomeInfo, LinkInfo, TakenOver, TopicInfo};
 use crate::Error;
 
-/// What a region that is lost had more than the one that is asked, in one partition.
+/// The messages of one partition that a lost region had not replicated to the local one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostTail {
     /// The topic's resource name.
     pub topic: String,
-    /// Its partition.
+    /// The partition number.
     pub partition: u32,
-    /// What is here of its log: everything below.
+    /// The local region has the log below this offset.
     pub watermark: Offset,
-    /// Where the log ended when it was last heard of. Between both lies what is known to be missing.
+    /// The log's last reported end. The offsets `watermark..end` are known to be missing.
     pub end: Offset,
-    /// Bytes of that, about.
+    /// The approximate size of the missing messages in bytes.
     pub bytes: u64,
-    /// How much of the region's time that is, in milliseconds.
+    /// The time that the missing messages span, in milliseconds of the lost region's clock.
     pub ms: u64,
-    /// For how long nothing was heard: what was published since is not known before the region is back.
+    /// The time since the last report. Anything published since then is unknown until the region returns.
     pub silent: Duration,
 }
 
 impl LostTail {
-    /// Messages that are known to be missing.
+    /// Returns the number of messages known to be missing.
     pub fn messages(&self) -> u64 {
         self.end.0.saturating_sub(self.watermark.0)
     }
 }
 
-/// A region that is not waited for any longer.
+/// The result of [`Admin::fail_over`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailedOver {
-    /// What it had more, by topic and partition. Nothing of it is given up: it is shipped once the region is back.
+    /// The unreplicated messages, by topic and partition. They are not discarded, and arrive if the region returns.
     pub tail: Vec<LostTail>,
-    /// Partitions that the region shares and of which no node here has heard since it started, by topic: what the region
-    /// had more of them is not known at all before it is back.
+    /// Replicated partitions, as topic and number, about which no local node has had a report since it started. What
+    /// they lack is unknown until the region returns.
     pub unheard: Vec<(String, u32)>,
-    /// What tenants share that was decided there is decided here now.
+    /// The tenants whose home moved from the lost region to the local one.
     pub homes: Vec<HomeInfo>,
-    /// Subscriptions that regions share and whose consumers were there: their topic and name. Consumers go on here.
+    /// The replicated subscriptions that were active in the lost region and are now active here, as topic, name and
+    /// result.
     pub subscriptions: Vec<(String, String, TakenOver)>,
 }
 
 impl GeoStatus {
-    /// What another region had more than this one when it was last heard of, by topic and partition.
+    /// Returns the messages that `region` had not replicated here at its last report, by topic and partition.
     pub fn tail_of(&self, region: &Region) -> Vec<LostTail> {
         let heard =
             self.nodes.values().flat_map(|node| &node.heard).filter(|log| log.origin == region.name());
@@ -59,7 +60,7 @@ impl GeoStatus {
         for log in heard {
             let HeardLog { topic, partition, watermark, end, bytes, ms, silent, .. } = log.clone();
             let tail = LostTail { topic, partition, watermark, end, bytes, ms, silent };
-            // Streams end with their leaders, and each node tells of those that ended there.
+            // A stream ends when its leader changes, and each node reports the streams that ended on it.
             match tails.entry((&log.topic, partition)) {
                 std::collections::btree_map::Entry::Vacant(entry) => drop(entry.insert(tail)),
                 std::collections::btree_map::Entry::Occupied(mut entry) => {
@@ -77,11 +78,16 @@ impl GeoStatus {
 }
 
 impl Admin {
-    /// Goes on without a region: nobody waits for it any longer, what was decided there is decided here, and consumers of
-    /// subscriptions that it shared go on here. Asked of each region that is left; the first one that does gets homes and
-    /// subscriptions, and the others leave them there. Everything it does can be repeated, also after an error.
+    /// Marks `region` as lost, so that nothing waits for it any more, and takes over its tenant homes and active
+    /// replicated subscriptions.
     ///
-    /// Nothing is truncated: what the region has more is shipped when it is back. Errors: `NOT_FOUND` without a link to it.
+    /// Call it in every surviving region. The first one gets the homes and subscriptions, and the others leave them
+    /// there. The call can be repeated, also after an error. Nothing is truncated: the missing messages arrive if the
+    /// region returns.
+    ///
+    /// # Errors
+    ///
+    /// `NOT_FOUND` if there is no link to `region`.
     pub async fn fail_over(&self, region: &Region) -> Result<FailedOver, Error> {
         let tail = self.geo_status().await?.tail_of(region);
         self.set_region_lost(region, true).await?;
@@ -104,14 +110,15 @@ impl Admin {
         Ok(FailedOver { tail, unheard, homes, subscriptions })
     }
 
-    /// Waits for a region again. Homes and consumers stay where they are until somebody moves them.
+    /// Clears the lost mark of `region`, so that it is waited for again. Homes and consumers stay until they are moved.
     pub async fn fail_back(&self, region: &Region) -> Result<Option<LinkInfo>, Error> {
         self.set_region_lost(region, false).await
     }
 
     async fn set_region_lost(&self, region: &Region, lost: bool) -> Result<Option<LinkInfo>, Error> {
+        let what = format!("mark region {region} as {}", if lost { "lost" } else { "recovered" });
         let request = wire::SetRegionLostRequest { region: region.to_string(), lost };
-        let response = self.of_regions("give up a region", request, |mut client, request| {
+        let response = self.geo_call(&what, request, |mut client, request| {
             async move { client.set_region_lost(request).await }.boxed()
         });
         LinkInfo::changed(response.await?.link)
@@ -129,12 +136,12 @@ impl Admin {
                 if !known.settings.replicated {
                     continue;
                 }
-                let standings = self.get_subscription(&name, &known.name).await?;
+                let described = self.get_subscription(&name, &known.name).await?;
                 let active = |found: &super::StandingInfo| {
-                    let standing = found.standing.as_ref().ok()?.as_ref()?;
-                    standing.shared.as_ref()?.active_region.clone()
+                    let status = found.standing.as_ref().ok()?.as_ref()?;
+                    status.shared.as_ref()?.active_region.clone()
                 };
-                if standings.partitions.iter().filter_map(active).any(|active| active == *region) {
+                if described.partitions.iter().filter_map(active).any(|active| active == *region) {
                     let done = self.take_over_subscription(&name, &known.name).await?;
                     taken.push((name.clone(), known.name, done));
                 }
@@ -144,7 +151,7 @@ impl Admin {
     }
 }
 
-/// The partitions of a topic that a tail says nothing of.
+/// The partitions of `topic` that have no entry in `tail`.
 fn unheard_of(topic: &TopicInfo, tail: &[LostTail]) -> Vec<(String, u32)> {
     let name = topic.name.resource();
     let partitions = topic.partitions.iter().map(|partition| partition.partition);
@@ -173,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_that_heard_of_a_log_the_last_one_knows_its_end() {
+    fn lost_tail_uses_latest_report() {
         let node = |heard| NodeLinks { heard, ..NodeLinks::default() };
         let elsewhere = HeardLog { origin: "ap".into(), ..heard(0, 0, 90, 1) };
         let nodes = [

@@ -1,4 +1,4 @@
-//! Other regions: links, routes, and where namespaces replicate.
+//! Administers geo-replication: links, routes and the regions of namespaces.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -18,8 +18,9 @@ use crate::node_channel::NodeChannel;
 pub(super) type Client = GeoAdminServiceClient<NodeChannel>;
 
 impl Admin {
-    /// Adds a link to another region. `None`: it was removed again meanwhile.
+    /// Adds a link to another region. Returns `None` if the link was removed again concurrently.
     pub async fn add_link(&self, new: NewLink) -> Result<Option<LinkInfo>, Error> {
+        let what = format!("add the link to region {}", new.region);
         let request = wire::AddLinkRequest {
             region: new.region.to_string(),
             endpoints: new.endpoints,
@@ -30,23 +31,24 @@ impl Admin {
             ship_from: Some(begin_to_wire(new.begin)),
             request_id: self.request_id(),
         };
-        let response = self.of_regions("add link", request, |mut client, request| {
+        let response = self.geo_call(&what, request, |mut client, request| {
             async move { client.add_link(request).await }.boxed()
         });
         LinkInfo::changed(response.await?.link)
     }
 
-    /// The links of the region, without their secrets.
+    /// Lists the region's links, without their tokens.
     pub async fn list_links(&self) -> Result<Links, Error> {
         let request = wire::ListLinksRequest {};
-        let response = self.of_regions("list links", request, |mut client, request| {
+        let response = self.geo_call("list links", request, |mut client, request| {
             async move { client.list_links(request).await }.boxed()
         });
         Links::from_wire(response.await?)
     }
 
-    /// Changes a link. `None`: it was removed meanwhile.
+    /// Updates a link. Returns `None` if the link was removed concurrently.
     pub async fn update_link(&self, region: &Region, change: LinkChange) -> Result<Option<LinkInfo>, Error> {
+        let what = format!("update the link to region {region}");
         let request = wire::UpdateLinkRequest {
             region: region.to_string(),
             endpoints: change.endpoints.unwrap_or_default(),
@@ -57,7 +59,7 @@ impl Admin {
             etag: change.etag.unwrap_or_default(),
             request_id: self.request_id(),
         };
-        let response = self.of_regions("update link", request, |mut client, request| {
+        let response = self.geo_call(&what, request, |mut client, request| {
             async move { client.update_link(request).await }.boxed()
         });
         LinkInfo::changed(response.await?.link)
@@ -65,41 +67,44 @@ impl Admin {
 
     /// Removes a link that no namespace needs. Returns the control index at which it took effect.
     pub async fn remove_link(&self, region: &Region, etag: Option<&str>) -> Result<u64, Error> {
+        let what = format!("remove the link to region {region}");
         let request = wire::RemoveLinkRequest {
             region: region.to_string(),
             etag: etag.unwrap_or_default().into(),
             request_id: self.request_id(),
         };
-        let response = self.of_regions("remove link", request, |mut client, request| {
+        let response = self.geo_call(&what, request, |mut client, request| {
             async move { client.remove_link(request).await }.boxed()
         });
         Ok(response.await?.control_index)
     }
 
-    /// Says by which regions messages go, under an epoch above the one in force.
+    /// Sets the replication routes. `epoch` must be higher than the current one.
     pub async fn set_routes(&self, shape: &RouteShape, epoch: u64) -> Result<RoutesInfo, Error> {
         let (shape, request_id) = (Some(shape.to_wire()), self.request_id());
         let request = wire::SetRoutesRequest { epoch, shape, request_id };
-        let response = self.of_regions("set routes", request, |mut client, request| {
+        let response = self.geo_call("set routes", request, |mut client, request| {
             async move { client.set_routes(request).await }.boxed()
         });
         let response = response.await?;
         RoutesInfo::from_wire(response.epoch, false, response.legs)
     }
 
-    /// By which regions messages go.
+    /// Returns the replication routes.
     pub async fn get_routes(&self) -> Result<RoutesInfo, Error> {
         let request = wire::GetRoutesRequest {};
-        let response = self.of_regions("show routes", request, |mut client, request| {
+        let response = self.geo_call("get routes", request, |mut client, request| {
             async move { client.get_routes(request).await }.boxed()
         });
         let response = response.await?;
         RoutesInfo::from_wire(response.epoch, response.full_mesh, response.legs)
     }
 
-    /// Says where the messages of a namespace go, the region itself included, and where they may be; `allowed` of `None`
-    /// leaves that as it is. Returns what holds now, and how many partitions with a copy on the node that answered do not
-    /// follow yet.
+    /// Sets the regions that a namespace replicates to, which must include the local one. `allowed` sets the residency
+    /// rule; `None` leaves it unchanged.
+    ///
+    /// Returns the new settings, and the number of partitions with a replica on the answering node that have not
+    /// applied them yet.
     pub async fn set_namespace_regions(
         &self,
         tenant: &str,
@@ -108,6 +113,7 @@ impl Admin {
         allowed: Option<&RegionSet>,
         etag: Option<&str>,
     ) -> Result<(NamespaceRegionsInfo, u32), Error> {
+        let what = format!("set the regions of namespace {tenant}/{namespace}");
         let request = wire::SetNamespaceRegionsRequest {
             tenant: tenant.into(),
             namespace: namespace.into(),
@@ -116,28 +122,29 @@ impl Admin {
             etag: etag.unwrap_or_default().into(),
             request_id: self.request_id(),
         };
-        let response = self.of_regions("set the regions of a namespace", request, |mut client, request| {
+        let response = self.geo_call(&what, request, |mut client, request| {
             async move { client.set_namespace_regions(request).await }.boxed()
         });
         let response = response.await?;
         Ok((NamespaceRegionsInfo::from_wire(response.regions)?, response.pending_partitions))
     }
 
-    /// Where the messages of a namespace go.
+    /// Returns the regions that a namespace replicates to, and its residency rule.
     pub async fn get_namespace_regions(
         &self,
         tenant: &str,
         namespace: &str,
     ) -> Result<NamespaceRegionsInfo, Error> {
+        let what = format!("get the regions of namespace {tenant}/{namespace}");
         let request = wire::GetNamespaceRegionsRequest { tenant: tenant.into(), namespace: namespace.into() };
-        let response = self.of_regions("show the regions of a namespace", request, |mut client, request| {
+        let response = self.geo_call(&what, request, |mut client, request| {
             async move { client.get_namespace_regions(request).await }.boxed()
         });
         NamespaceRegionsInfo::from_wire(response.await?.regions)
     }
 
-    /// A question, or a change under one request id.
-    pub(super) async fn of_regions<R: Clone, T>(
+    /// Makes a query, or a change with a request id, on the geo admin service.
+    pub(super) async fn geo_call<R: Clone, T>(
         &self,
         what: &str,
         request: R,

@@ -1,4 +1,4 @@
-//! How links to other regions stand, over all nodes of this one.
+//! Collects the status of geo-replication links from all nodes of the region.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,92 +11,92 @@ use super::geo::service;
 use super::{Admin, paged};
 use crate::{Client, Error};
 
-/// What a region ships, and what comes to it.
+/// The status of a region's outgoing and incoming replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GeoStatus {
-    /// The region. Empty: the cluster is in none.
+    /// The region's name, or empty if the cluster has none.
     pub region: String,
-    /// What each node that answered says.
+    /// The status reported by each node that answered.
     pub nodes: BTreeMap<NodeId, NodeLinks>,
-    /// Nodes that did not answer, and why.
+    /// The nodes that did not answer, each with the error.
     pub silent: BTreeMap<NodeId, String>,
 }
 
-/// What one node says.
+/// The replication status of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLinks {
-    /// The partitions that it leads, shipped to each other region.
+    /// The outgoing replication of the partitions that the node leads, per remote region.
     pub links: Vec<NodeLink>,
-    /// Logs that other regions ship to it.
+    /// The number of logs that the node is receiving from other regions.
     pub arriving_logs: usize,
-    /// What it heard last of logs of other regions, also of those whose stream ended.
+    /// The last report about each remote log, including logs whose stream has ended.
     pub heard: Vec<HeardLog>,
-    /// What it refused since it started, by reason.
+    /// The number of rejections since the node started, by reason.
     pub refused: BTreeMap<String, u64>,
 }
 
-/// A log of another region, as it was last heard of.
+/// The last report about a log that is replicated from another region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeardLog {
     /// The topic's resource name.
     pub topic: String,
-    /// Its partition.
+    /// The partition number.
     pub partition: u32,
-    /// The region whose log it is.
+    /// The region where the log's messages were published.
     pub origin: String,
-    /// What is here.
+    /// The local region has the log below this offset.
     pub watermark: Offset,
-    /// Where it ended then.
+    /// The log's end at the time of the report.
     pub end: Offset,
-    /// Bytes between both, about.
+    /// The approximate bytes between `watermark` and `end`.
     pub bytes: u64,
-    /// Milliseconds of the origin's time between both.
+    /// The time between `watermark` and `end`, in milliseconds of the origin's clock.
     pub ms: u64,
-    /// For how long nothing was heard.
+    /// The time since the report.
     pub silent: Duration,
 }
 
 /// One node's part of a link.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLink {
-    /// The other region.
+    /// The remote region.
     pub region: String,
     /// `connecting`, `syncing`, `shipping`, `stalled`, `diverged` or `paused`.
     pub state: &'static str,
-    /// Why it is stalled. Empty: it is not.
+    /// The reason for a stall, or empty if the link is not stalled.
     pub reason: String,
-    /// In words.
+    /// A human-readable explanation.
     pub detail: String,
-    /// A probe came back from the other side a short time ago, and everything travels.
+    /// Whether a probe was answered recently and all logs are flowing.
     pub healthy: bool,
-    /// The cap holds frames back.
+    /// Whether the bandwidth cap is delaying frames.
     pub throttled: bool,
-    /// Bytes of frames since the node started.
+    /// The bytes of frames sent since the node started.
     pub shipped_bytes: u64,
-    /// The same of the last seconds, for each second.
+    /// The send rate over the last few seconds, in bytes per second.
     pub bytes_per_second: u64,
-    /// By topic and partition.
+    /// The progress of each log, ordered by topic and partition.
     pub logs: Vec<LinkedLog>,
 }
 
-/// How far a log is shipped.
+/// The replication progress of one log over a link.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkedLog {
     /// The topic's resource name.
     pub topic: String,
-    /// Its partition.
+    /// The partition number.
     pub partition: u32,
-    /// The region whose log it is.
+    /// The region where the log's messages were published.
     pub origin: String,
-    /// What the other region has.
+    /// The remote region has the log below this offset.
     pub watermark: Offset,
-    /// The end here.
+    /// The log's end in the local region.
     pub end: Offset,
-    /// Bytes that the other region lacks, about.
+    /// The approximate bytes that the remote region lacks.
     pub lag_bytes: u64,
-    /// By the origin's own clock, in milliseconds, an upper bound.
+    /// An upper bound on the lag, in milliseconds of the origin's clock.
     pub lag_ms: u64,
-    /// Why it stands still. Empty: it does not.
+    /// The reason for a stall, or empty if the log is not stalled.
     pub reason: String,
 }
 
@@ -122,14 +122,14 @@ impl LinkLevels {
 }
 
 impl LinkedLog {
-    /// Messages that the other region lacks.
+    /// Returns the number of messages that the remote region lacks.
     pub fn lag_messages(&self) -> u64 {
         self.end.0.saturating_sub(self.watermark.0)
     }
 }
 
 impl GeoStatus {
-    /// Messages that a region lacks, over all partitions.
+    /// Returns the number of messages that `region` lacks, across all partitions.
     pub fn lag_messages(&self, region: &str) -> u64 {
         let links = self.nodes.values().flat_map(|node| &node.links).filter(|link| link.region == region);
         links.flat_map(|link| &link.logs).map(LinkedLog::lag_messages).sum()
@@ -137,8 +137,8 @@ impl GeoStatus {
 }
 
 impl Admin {
-    /// How links stand: each node is asked for the partitions that it leads, at the address under which the cluster knows
-    /// it. Nodes that do not answer within the operation timeout are named as silent.
+    /// Returns the status of all links, by asking each node, at its advertised address, about the partitions that it
+    /// leads. Nodes that do not answer within the operation timeout are listed in [`GeoStatus::silent`].
     pub async fn geo_status(&self) -> Result<GeoStatus, Error> {
         Ok(self.geo_status_with_levels().await?.0)
     }
@@ -149,7 +149,7 @@ impl Admin {
         let asked = cluster.nodes.into_iter().map(async |node| {
             let answer = match node.reachable {
                 true => self.geo_status_at(&node.client_address).await.map_err(|error| error.to_string()),
-                false => Err("it has not been heard lately".to_owned()),
+                false => Err("the node is unreachable".to_owned()),
             };
             (node.node, answer)
         });
@@ -168,8 +168,9 @@ impl Admin {
     }
 
     async fn geo_status_at(&self, server: &str) -> Result<wire::GetGeoStatusResponse, Error> {
+        let what = format!("get the geo status of {server}");
         let admin = Client::of_node(&self.shared, server)?.admin();
-        let call = admin.shared.call("get geo status", |channel| paged::geo_status(service(channel)).boxed());
+        let call = admin.shared.call(&what, |channel| paged::geo_status(service(channel)).boxed());
         call.await
     }
 }
@@ -189,7 +190,7 @@ fn of_node(answer: wire::GetGeoStatusResponse) -> NodeLinks {
     }
 }
 
-/// `None`: nothing was heard of it yet.
+/// Returns `None` if there has been no report about the log yet.
 fn of_heard(log: wire::ArrivingLog) -> Option<HeardLog> {
     Some(HeardLog {
         topic: log.topic,

@@ -1,4 +1,4 @@
-//! What calls about other regions take and return.
+//! Argument and result types of the geo-replication admin calls.
 
 use std::fmt;
 
@@ -9,12 +9,12 @@ use meridian_proto::admin::{self as wire, ship_from::From as Begin};
 
 use crate::Error;
 
-/// A secret that two regions share. It is not printed.
+/// A shared secret with which regions authenticate each other. Its `Debug` output is redacted.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct LinkToken(String);
 
 impl LinkToken {
-    /// Of this text: letters, digits and signs of ASCII without spaces.
+    /// Creates a token from printable ASCII characters without spaces.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
@@ -30,165 +30,167 @@ impl fmt::Debug for LinkToken {
     }
 }
 
-/// From where on a new link ships what was published before it.
+/// Which existing messages a new link replicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LinkBegin {
-    /// Everything that is kept.
+    /// All retained messages.
     #[default]
     Retained,
-    /// What is appended from now on.
+    /// Only messages appended from now on.
     Now,
-    /// What was appended at this time or later.
+    /// Messages appended at or after this time.
     Time(UnixMs),
 }
 
 /// A link to add.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewLink {
-    /// The other region.
+    /// The remote region.
     pub region: Region,
-    /// `host:port` of its geo listeners.
+    /// The `host:port` of the remote region's geo listeners.
     pub endpoints: Vec<String>,
-    /// Shown to it. `None`: certificates must do.
+    /// The token presented to the remote region. With `None`, certificates alone authenticate this region.
     pub token: Option<LinkToken>,
-    /// Believed, at most two.
+    /// The tokens accepted from the remote region, at most two.
     pub accepted_tokens: Vec<LinkToken>,
-    /// What the whole region ships to it, in bytes a second. `None`: as much as there is.
+    /// The bandwidth cap for the whole region, in bytes per second. `None` means unlimited.
     pub bytes_per_second: Option<u64>,
-    /// Nothing is shipped until it is resumed.
+    /// Whether the link starts paused, sending nothing until it is resumed.
     pub paused: bool,
-    /// Of what was there before.
+    /// Which of the messages that predate the link are replicated.
     pub begin: LinkBegin,
 }
 
 impl NewLink {
-    /// A link that ships everything as fast as it goes, believed by certificates alone.
+    /// Creates a link that replicates all retained messages, has no bandwidth cap and authenticates by certificates
+    /// only.
     pub fn new(region: Region, endpoints: Vec<String>) -> Self {
         let (token, accepted_tokens, begin) = Default::default();
         Self { region, endpoints, token, accepted_tokens, bytes_per_second: None, paused: false, begin }
     }
 }
 
-/// What is to be changed of a link. What is `None` stays as it is.
+/// A change to a link. Fields that are `None` stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkChange {
-    /// `host:port` of the other region's geo listeners.
+    /// The `host:port` of the remote region's geo listeners.
     pub endpoints: Option<Vec<String>>,
-    /// Shown to the other region.
+    /// The token presented to the remote region.
     pub token: Option<LinkToken>,
-    /// Believed.
+    /// The tokens accepted from the remote region.
     pub accepted_tokens: Option<AcceptedTokens>,
-    /// In bytes a second; `Some(None)`: as much as there is.
+    /// The bandwidth cap in bytes per second. `Some(None)` removes it.
     pub bytes_per_second: Option<Option<u64>>,
-    /// Whether nothing is shipped.
+    /// Whether the link is paused.
     pub paused: Option<bool>,
-    /// Refused if the link has another version.
+    /// If set, the change fails unless the link still has this etag.
     pub etag: Option<String>,
 }
 
-/// Which tokens are believed.
+/// The tokens to accept from a remote region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AcceptedTokens {
-    /// The newest first.
+    /// The tokens, newest first.
     pub tokens: Vec<LinkToken>,
-    /// Behind them, the newest one of those believed so far.
+    /// Whether to also keep, after `tokens`, the newest token accepted so far.
     pub keep_newest: bool,
 }
 
-/// A link as the control group has it, without its secrets.
+/// A link's settings, without its tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkInfo {
-    /// The other region.
+    /// The remote region.
     pub region: Region,
-    /// `host:port` of its geo listeners.
+    /// The `host:port` of the remote region's geo listeners.
     pub endpoints: Vec<String>,
-    /// Whether a token is shown to it.
+    /// Whether a token is presented to the remote region.
     pub shows_token: bool,
-    /// How many tokens are believed.
+    /// The number of accepted tokens.
     pub accepted_tokens: u32,
-    /// In bytes a second. `None`: as much as there is.
+    /// The bandwidth cap for the whole region, in bytes per second. `None` means unlimited.
     pub bytes_per_second: Option<u64>,
-    /// Nothing is shipped to it.
+    /// Whether the link is paused.
     pub paused: bool,
-    /// Since when operators have given the region up. `None`: it is waited for.
+    /// When an operator marked the remote region as lost, or `None` if it is not marked.
     pub lost_since: Option<UnixMs>,
-    /// Of what was there before it.
+    /// Which of the messages that predate the link are replicated.
     pub ship_from: ShipFrom,
-    /// Its version, for [`super::Admin::update_link`].
+    /// The version of the link, for [`super::Admin::update_link`].
     pub etag: String,
 }
 
 /// The links of a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Links {
-    /// The region that the cluster is. `None`: it has no name, and no links.
+    /// The local region, or `None` if the cluster has no region name and therefore no links.
     pub here: Option<Region>,
-    /// By region.
+    /// The links, ordered by region.
     pub links: Vec<LinkInfo>,
 }
 
-/// By which regions messages go.
+/// A replication topology.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RouteShape {
-    /// Each ships to each other.
+    /// Every region sends to every other.
     Mesh(Vec<Region>),
-    /// Everything passes the centre.
+    /// All messages pass through the centre.
     Star {
-        /// Which.
+        /// The hub region.
         centre: Region,
-        /// The others.
+        /// The other regions.
         around: Vec<Region>,
     },
-    /// Each ships to its neighbours.
+    /// Each region sends to its neighbours in the list.
     Chain(Vec<Region>),
-    /// Many ship to one, which ships to none.
+    /// The sources send to the sink, which sends nothing.
     Aggregation {
-        /// Which.
+        /// The receiving region.
         sink: Region,
-        /// The others.
+        /// The sending regions.
         sources: Vec<Region>,
     },
 }
 
-/// Who ships the messages of an origin to a destination.
+/// One entry of the route table: which region sends an origin's messages to a destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RouteLeg {
-    /// Whose messages.
+    /// The region where the messages were published.
     pub origin: Region,
-    /// To whom.
+    /// The region that receives them.
     pub destination: Region,
-    /// The origin itself, or another region that gets these messages too.
+    /// The region that sends them: the origin itself, or a relay that also receives them.
     pub upstream: Region,
 }
 
-/// The routes in force.
+/// The current route table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoutesInfo {
-    /// The next table needs a higher one.
+    /// The table's epoch. The next table needs a higher one.
     pub epoch: u64,
-    /// Nothing was said: each region ships to each one that it is linked with.
+    /// Whether no table is set, so that each region sends directly to every linked region.
     pub full_mesh: bool,
-    /// In order of origin and destination.
+    /// The entries, ordered by origin and destination.
     pub legs: Vec<RouteLeg>,
 }
 
-/// Where the messages of a namespace go.
+/// The replication settings of a namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamespaceRegionsInfo {
-    /// Whose namespace.
+    /// The tenant.
     pub tenant: String,
-    /// Its name.
+    /// The name of the namespace within the tenant.
     pub namespace: String,
-    /// Who gets its messages. Empty: nothing was said, they stay where they are published.
+    /// The regions that receive its messages. If empty, messages stay in the region where they are published.
     pub regions: Vec<Region>,
-    /// Where they may be.
+    /// The residency rule: the regions where its messages may ever be stored.
     pub allowed: RegionSet,
-    /// Its version, for [`super::Admin::set_namespace_regions`].
+    /// The version of these settings, for [`super::Admin::set_namespace_regions`].
     pub etag: String,
 }
 
 pub(super) fn region(name: &str) -> Result<Region, Error> {
-    Region::parse(name).ok_or_else(|| Error::nonsense(format!("{name:?} is no region")))
+    Region::parse(name)
+        .ok_or_else(|| Error::internal(format!("a response has the invalid region name {name:?}")))
 }
 
 pub(super) fn names(regions: &[Region]) -> Vec<String> {
@@ -238,7 +240,7 @@ impl RouteShape {
 
 impl LinkInfo {
     pub(super) fn from_wire(link: wire::Link) -> Result<Self, Error> {
-        let ship_from = match link.ship_from.and_then(|said| said.from) {
+        let ship_from = match link.ship_from.and_then(|found| found.from) {
             Some(Begin::TimeMs(time)) => ShipFrom::Time(UnixMs(time)),
             _ => ShipFrom::Retained,
         };
@@ -255,7 +257,7 @@ impl LinkInfo {
         })
     }
 
-    /// `None`: it was removed since.
+    /// `None` means that the link has been removed since.
     pub(super) fn changed(link: Option<wire::Link>) -> Result<Option<Self>, Error> {
         link.map(Self::from_wire).transpose()
     }
@@ -280,20 +282,20 @@ impl RoutesInfo {
 }
 
 impl NamespaceRegionsInfo {
-    pub(super) fn from_wire(said: Option<wire::NamespaceRegions>) -> Result<Self, Error> {
-        let said = said.ok_or_else(|| Error::nonsense("an answer lacks the regions of its namespace"))?;
-        let allowed = match said.allowed.unwrap_or_default() {
+    pub(super) fn from_wire(found: Option<wire::NamespaceRegions>) -> Result<Self, Error> {
+        let found = found.ok_or_else(|| Error::internal("the response lacks the namespace's regions"))?;
+        let allowed = match found.allowed.unwrap_or_default() {
             wire::AllowedRegions { everywhere: true, .. } => RegionSet::Everywhere,
             wire::AllowedRegions { regions, .. } => {
                 RegionSet::Only(regions.iter().map(|name| region(name)).collect::<Result<_, _>>()?)
             }
         };
         Ok(Self {
-            tenant: said.tenant,
-            namespace: said.namespace,
-            regions: said.regions.iter().map(|name| region(name)).collect::<Result<_, _>>()?,
+            tenant: found.tenant,
+            namespace: found.namespace,
+            regions: found.regions.iter().map(|name| region(name)).collect::<Result<_, _>>()?,
             allowed,
-            etag: said.etag,
+            etag: found.etag,
         })
     }
 }
@@ -303,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_not_printed() {
+    fn link_token_is_redacted_in_debug() {
         let region = Region::parse("us").expect("a region");
         let token = Some(LinkToken::new("secret"));
         let link = NewLink { token: token.clone(), ..NewLink::new(region, Vec::new()) };

@@ -1,4 +1,4 @@
-//! Which region decides what tenants share.
+//! Administers home regions, which own the replicated metadata of tenants.
 
 use futures::FutureExt;
 use meridian_model::Region;
@@ -8,31 +8,32 @@ use super::geo_types::region;
 use super::{Admin, paged};
 use crate::Error;
 
-/// Which region decides what a tenant shares with others, and how much of it is known where it was asked.
+/// A tenant's home, as the answering region knows it. Only the home can change the tenant's replicated namespaces and
+/// topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HomeInfo {
     /// The tenant.
     pub tenant: String,
-    /// The region that decides.
+    /// The home region.
     pub home: Region,
-    /// Counts the homes that the tenant had.
+    /// Increases each time the tenant gets a new home.
     pub epoch: u64,
-    /// What of the home's changes is known, by its control index.
+    /// The home's control index up to which the answering region knows its changes.
     pub version: u64,
-    /// To whom the home hands over. Until that one has everything, nobody changes what is shared.
+    /// The target of a handover in progress. Replicated metadata cannot change until that region has caught up.
     pub heir: Option<Region>,
-    /// What the home says and does not fit there, in words.
+    /// Descriptions of the home's settings that cannot be applied in the answering region.
     pub misfits: Vec<String>,
-    /// Topics that were created there while another region became the home.
+    /// Topics of the answering region that the home does not list, as after a promotion or a restore.
     pub orphaned_topics: Vec<String>,
 }
 
-/// The homes that a region knows.
+/// The tenant homes that a region knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Homes {
-    /// The region that answered. `None`: a cluster in no region.
+    /// The answering region, or `None` if the cluster has no region name.
     pub here: Option<Region>,
-    /// Of the tenants that share something, by name.
+    /// The homes of the tenants that replicate a namespace, ordered by tenant.
     pub homes: Vec<HomeInfo>,
 }
 
@@ -51,46 +52,48 @@ impl HomeInfo {
     }
 
     fn present(home: Option<wire::TenantHome>) -> Result<Self, Error> {
-        home.ok_or_else(|| Error::nonsense("the answer names no home")).and_then(Self::from_wire)
+        home.ok_or_else(|| Error::internal("the response lacks the tenant's home")).and_then(Self::from_wire)
     }
 }
 
 impl Admin {
-    /// Which region decides what each tenant shares, as the region that is asked knows it.
+    /// Lists each tenant's home, as this region knows it.
     pub async fn list_homes(&self) -> Result<Homes, Error> {
-        let response = self.of_regions("list homes", (), |client, ()| paged::homes(client).boxed());
+        let response = self.geo_call("list homes", (), |client, ()| paged::homes(client).boxed());
         let response = response.await?;
         let here = Some(response.region.as_str()).filter(|name| !name.is_empty());
         let homes = response.homes.into_iter().map(HomeInfo::from_wire).collect::<Result<_, _>>()?;
         Ok(Homes { here: here.map(region).transpose()?, homes })
     }
 
-    /// Hands what a tenant shares over to another region, which begins once it has everything. Asked of the present home.
+    /// Hands a tenant's home over to region `to`, which takes over once it has caught up. Call it in the current home.
     pub async fn move_home(&self, tenant: &str, to: &Region) -> Result<HomeInfo, Error> {
+        let what = format!("move the home of tenant {tenant} to region {to}");
         let (tenant, to_region, request_id) = (tenant.into(), to.to_string(), self.request_id());
         let request = wire::MoveHomeRequest { tenant, to_region, request_id };
-        let response = self.of_regions("move a home", request, |mut client, request| {
+        let response = self.geo_call(&what, request, |mut client, request| {
             async move { client.move_home(request).await }.boxed()
         });
         HomeInfo::present(response.await?.home)
     }
 
-    /// Makes the region that is asked the home of what a tenant shares, whatever the present home does: for one that is
-    /// lost.
+    /// Makes this region the tenant's home without the current home's cooperation. Use it when that region is lost.
     pub async fn promote_home(&self, tenant: &str) -> Result<HomeInfo, Error> {
+        let what = format!("promote the home of tenant {tenant}");
         let request = wire::PromoteHomeRequest { tenant: tenant.into(), request_id: self.request_id() };
-        let response = self.of_regions("promote a home", request, |mut client, request| {
+        let response = self.geo_call(&what, request, |mut client, request| {
             async move { client.promote_home(request).await }.boxed()
         });
         HomeInfo::present(response.await?.home)
     }
 
-    /// Says what becomes of an orphaned topic: it is offered to the home, or it is deleted with its messages. Returns the
-    /// control index at which that took effect.
+    /// Resolves an orphaned topic. With `adopt` it is offered to the home; otherwise it is deleted with its messages.
+    /// Returns the control index at which this took effect.
     pub async fn settle_orphaned_topic(&self, topic: &str, adopt: bool) -> Result<u64, Error> {
+        let what = format!("resolve orphaned topic {topic}");
         let (topic, request_id) = (topic.into(), self.request_id());
         let request = wire::SettleOrphanedTopicRequest { topic, adopt, request_id };
-        let response = self.of_regions("settle an orphaned topic", request, |mut client, request| {
+        let response = self.geo_call(&what, request, |mut client, request| {
             async move { client.settle_orphaned_topic(request).await }.boxed()
         });
         Ok(response.await?.control_index)

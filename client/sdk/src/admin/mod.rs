@@ -1,4 +1,7 @@
-//! The region's metadata: tenants, namespaces, topics, subscriptions, other regions, and the state of the cluster.
+//! Administers tenants, namespaces, topics, subscriptions, nodes, upgrades and geo-replication.
+//!
+//! Start with [`Admin`]. Many calls return a *control index*: the Raft index of the change in the control group, which
+//! holds the cluster's metadata.
 
 mod audit;
 mod cluster;
@@ -44,11 +47,13 @@ pub use upgrade::{Finalized, NodeLevels, PendingFeature, UpgradeStatus};
 use crate::client::Shared;
 use crate::node_channel::NodeChannel;
 
-/// How many rows one page of a listing asks for.
+/// The page size requested by list calls.
 const PAGE_ROWS: u32 = 500;
 
-/// All calls of the admin services. Each is made at any node, retried under one request id until the operation
-/// timeout, and takes effect at most once. Dropping a call's future abandons it; it may still take effect.
+/// The administration API. Created by [`Client::admin`](crate::Client::admin).
+///
+/// Any node accepts these calls. Unless its documentation says otherwise, a call is retried under one request id until
+/// the operation timeout and takes effect at most once. Dropping its future abandons it, but it may still take effect.
 #[derive(Clone)]
 pub struct Admin {
     shared: Arc<Shared>,

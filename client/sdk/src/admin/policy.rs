@@ -1,4 +1,4 @@
-//! What holds for the messages of a namespace's topics.
+//! Administers the policies that a namespace sets for its topics.
 
 use futures::FutureExt;
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy};
@@ -8,27 +8,27 @@ use meridian_proto::requests::{delivery, delivery_to_wire};
 use super::{Admin, service};
 use crate::Error;
 
-/// What a namespace says of the messages in its topics.
+/// The policies of a namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamespacePolicyInfo {
-    /// Whose namespace.
+    /// The tenant.
     pub tenant: String,
-    /// Its name within the tenant.
+    /// The name of the namespace within the tenant.
     pub namespace: String,
-    /// When messages are delivered, where a topic says nothing itself.
+    /// The default TTL and delay limit, for topics without their own.
     pub delivery: DeliveryPolicy,
-    /// What becomes of messages that a durable subscription waits for, once retention is to remove them.
+    /// What retention does with messages that a durable subscription has not settled.
     pub backlog: BacklogPolicy,
-    /// Its version, for [`Admin::set_namespace_policy`].
+    /// The version of the policies, for [`Admin::set_namespace_policy`].
     pub etag: String,
-    /// After so long without a consumer a subscription is deleted in this region that says nothing itself, in milliseconds.
-    /// `None`: never.
+    /// The default idle timeout of subscriptions in this region, in milliseconds: one without its own timeout is
+    /// deleted after this long without a consumer. `None` means never.
     pub subscription_idle_ms_max: Option<u64>,
 }
 
 impl NamespacePolicyInfo {
     fn from_wire(policy: Option<wire::NamespacePolicy>) -> Result<Self, Error> {
-        let policy = policy.ok_or_else(|| Error::nonsense("an answer lacks what the namespace says"))?;
+        let policy = policy.ok_or_else(|| Error::internal("the response lacks the namespace's policy"))?;
         let backlog = match policy.backlog() {
             wire::BacklogPolicy::Drop => BacklogPolicy::Drop,
             wire::BacklogPolicy::Hold | wire::BacklogPolicy::Unspecified => BacklogPolicy::Hold,
@@ -45,9 +45,11 @@ impl NamespacePolicyInfo {
 }
 
 impl Admin {
-    /// Says what holds for the messages of a namespace's topics; what is `None` stays as it is. `etag`: only if the
-    /// namespace still says what was read; `None`: only if nobody changes it at the same time. Partitions follow within a
-    /// second or two.
+    /// Sets the policies of a namespace. An argument of `None` leaves that policy unchanged. Partitions apply the
+    /// change within a second or two.
+    ///
+    /// With an `etag`, the call fails if the policies have changed since they were read. Without one, it fails only on
+    /// a concurrent change.
     pub async fn set_namespace_policy(
         &self,
         tenant: &str,
@@ -73,8 +75,9 @@ impl Admin {
         self.change_policy(request).await
     }
 
-    /// Says after how long without a consumer a subscription of a namespace is deleted that says nothing itself, in the region
-    /// that is asked. `None`: never. Those that are idle for as long already go soon.
+    /// Sets the default idle timeout of a namespace's subscriptions in this region, in milliseconds. A subscription
+    /// without its own timeout is deleted after this long without a consumer, and soon if it has already been idle that
+    /// long. `None` means never.
     pub async fn set_subscription_idle(
         &self,
         tenant: &str,
@@ -95,21 +98,23 @@ impl Admin {
         &self,
         request: wire::SetNamespacePolicyRequest,
     ) -> Result<NamespacePolicyInfo, Error> {
-        let call = self.shared.change("set the policy of a namespace", |channel| {
+        let what = format!("set the policy of namespace {}/{}", request.tenant, request.namespace);
+        let call = self.shared.change(&what, |channel| {
             let request = request.clone();
             async move { service(channel).set_namespace_policy(request).await }.boxed()
         });
         NamespacePolicyInfo::from_wire(call.await?.policy)
     }
 
-    /// What a namespace says of the messages in its topics.
+    /// Returns the policies of a namespace.
     pub async fn get_namespace_policy(
         &self,
         tenant: &str,
         namespace: &str,
     ) -> Result<NamespacePolicyInfo, Error> {
+        let what = format!("get the policy of namespace {tenant}/{namespace}");
         let request = wire::GetNamespacePolicyRequest { tenant: tenant.into(), namespace: namespace.into() };
-        let call = self.shared.call("show the policy of a namespace", |channel| {
+        let call = self.shared.call(&what, |channel| {
             let request = request.clone();
             async move { service(channel).get_namespace_policy(request).await }.boxed()
         });

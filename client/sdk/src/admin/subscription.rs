@@ -1,4 +1,4 @@
-//! Subscriptions: create, look, list, change, seek, skip, delete.
+//! Administers subscriptions.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -20,8 +20,9 @@ use crate::{Error, Start};
 type Client = SubscriptionServiceClient<NodeChannel>;
 
 impl Admin {
-    /// Creates a subscription and waits, bounded, until its topic's partitions know it.
+    /// Creates a subscription, and waits a bounded time for the topic's partitions to apply it.
     pub async fn create_subscription(&self, new: NewSubscription) -> Result<SubscriptionCreated, Error> {
+        let what = format!("create subscription {} of {}", new.name, new.topic);
         let request = wire::CreateSubscriptionRequest {
             topic: new.topic,
             subscription: new.name,
@@ -29,7 +30,7 @@ impl Admin {
             start: Some(start_to_wire(new.start)),
             request_id: self.request_id(),
         };
-        let response = self.change_one("create subscription", request, |mut client, request| {
+        let response = self.change_idempotent(&what, request, |mut client, request| {
             async move { client.create_subscription(request).await }.boxed()
         });
         let response = response.await?;
@@ -40,10 +41,11 @@ impl Admin {
         })
     }
 
-    /// A subscription's settings, and how it stands in each partition.
+    /// Returns a subscription's settings and its status in each partition.
     pub async fn get_subscription(&self, topic: &str, name: &str) -> Result<SubscriptionStandings, Error> {
+        let what = format!("describe subscription {name} of {topic}");
         let request = wire::GetSubscriptionRequest { topic: topic.into(), subscription: name.into() };
-        let call = self.shared.change("describe subscription", |channel| {
+        let call = self.shared.change(&what, |channel| {
             let request = request.clone();
             async move { service(channel).get_subscription(request).await }.boxed()
         });
@@ -54,13 +56,14 @@ impl Admin {
         })
     }
 
-    /// All subscriptions of a topic.
+    /// Lists the subscriptions of a topic.
     pub async fn list_subscriptions(&self, topic: &str) -> Result<Vec<SubscriptionInfo>, Error> {
+        let what = format!("list the subscriptions of {topic}");
         let (mut found, mut page_token) = (Vec::new(), String::new());
         loop {
             let topic = topic.to_string();
             let request = wire::ListSubscriptionsRequest { topic, page_size: PAGE_ROWS, page_token };
-            let call = self.shared.call("list subscriptions", |channel| {
+            let call = self.shared.call(&what, |channel| {
                 let request = request.clone();
                 async move { service(channel).list_subscriptions(request).await }.boxed()
             });
@@ -75,8 +78,8 @@ impl Admin {
         }
     }
 
-    /// Replaces a subscription's settings; the kind must stay. `etag`: only if it is still as it was read; `None`:
-    /// whatever it is.
+    /// Replaces a subscription's settings, except that the kind cannot change. With an `etag`, the call fails if the
+    /// subscription has changed since it was read; without one it is unconditional.
     pub async fn update_subscription(
         &self,
         topic: &str,
@@ -84,6 +87,7 @@ impl Admin {
         settings: &SubscriptionSettings,
         etag: Option<&str>,
     ) -> Result<SubscriptionCreated, Error> {
+        let what = format!("update subscription {name} of {topic}");
         let request = wire::UpdateSubscriptionRequest {
             topic: topic.into(),
             subscription: name.into(),
@@ -91,7 +95,7 @@ impl Admin {
             etag: etag.unwrap_or_default().into(),
             request_id: self.request_id(),
         };
-        let response = self.change_one("update subscription", request, |mut client, request| {
+        let response = self.change_idempotent(&what, request, |mut client, request| {
             async move { client.update_subscription(request).await }.boxed()
         });
         let response = response.await?;
@@ -102,20 +106,21 @@ impl Admin {
         })
     }
 
-    /// Deletes a subscription with all that was acked. `etag` as with [`Admin::update_subscription`].
+    /// Deletes a subscription and its acks. `etag` works as in [`Admin::update_subscription`].
     pub async fn delete_subscription(
         &self,
         topic: &str,
         name: &str,
         etag: Option<&str>,
     ) -> Result<SubscriptionDeleted, Error> {
+        let what = format!("delete subscription {name} of {topic}");
         let request = wire::DeleteSubscriptionRequest {
             topic: topic.into(),
             subscription: name.into(),
             etag: etag.unwrap_or_default().into(),
             request_id: self.request_id(),
         };
-        let response = self.change_one("delete subscription", request, |mut client, request| {
+        let response = self.change_idempotent(&what, request, |mut client, request| {
             async move { client.delete_subscription(request).await }.boxed()
         });
         let response = response.await?;
@@ -123,8 +128,8 @@ impl Admin {
         Ok(SubscriptionDeleted { control_index, pending_partitions })
     }
 
-    /// Lets a subscription go on elsewhere, in one partition or in all: everything from there on is delivered again.
-    /// Not repeated where the outcome is unknown: then it ends as [`Error::Indeterminate`].
+    /// Moves a subscription to `to` in one partition or, with `None`, in all. Every message from there on is delivered
+    /// again. After an unknown outcome the call is not retried and fails with [`Error::Indeterminate`].
     pub async fn seek_subscription(
         &self,
         topic: &str,
@@ -132,26 +137,30 @@ impl Admin {
         partition: Option<u32>,
         to: Start,
     ) -> Result<Vec<MovedPartition>, Error> {
+        let what = format!("seek subscription {name} of {topic}");
         let request = wire::SeekSubscriptionRequest {
             topic: topic.into(),
             subscription: name.into(),
             partition,
             to: Some(start_to_wire(to)),
         };
-        let response = self.change_once("seek subscription", request, |mut client, request| {
+        let response = self.change_once(&what, request, |mut client, request| {
             async move { client.seek_subscription(request).await }.boxed()
         });
         Ok(response.await?.partitions.into_iter().map(MovedPartition::from_wire).collect())
     }
 
-    /// Makes the region that is asked the active one of a subscription that regions share: consumers are served there from
-    /// now on, and those of the other region end. Repeated, it begins another epoch, which costs nothing.
+    /// Makes this region the active one for a replicated subscription. It serves the consumers from now on, and those
+    /// in the previous region end. Messages whose acks have not arrived here are redelivered. Repeating the call only
+    /// starts another epoch, which is harmless.
     ///
-    /// What was acked elsewhere and is not known there yet is delivered again. Errors: `CONFLICT` where regions do not share
-    /// the subscription, `UNAVAILABLE` where no partition has a leader.
+    /// # Errors
+    ///
+    /// `CONFLICT` if the subscription is not replicated, and `UNAVAILABLE` if no partition has a leader.
     pub async fn take_over_subscription(&self, topic: &str, name: &str) -> Result<TakenOver, Error> {
+        let what = format!("take over subscription {name} of {topic}");
         let request = wire::TakeOverSubscriptionRequest { topic: topic.into(), subscription: name.into() };
-        let call = self.shared.change("take over subscription", |channel| {
+        let call = self.shared.change(&what, |channel| {
             let request = request.clone();
             async move { service(channel).take_over_subscription(request).await }.boxed()
         });
@@ -159,7 +168,7 @@ impl Admin {
         Ok(TakenOver { epoch, pending_partitions })
     }
 
-    /// Acks the next messages of a partition unseen. Not repeated where the outcome is unknown.
+    /// Acks the next `messages` messages of a partition without delivering them. Not retried after an unknown outcome.
     pub async fn skip_messages(
         &self,
         topic: &str,
@@ -167,33 +176,36 @@ impl Admin {
         partition: u32,
         messages: u64,
     ) -> Result<MovedPartition, Error> {
+        let what = format!("skip messages in subscription {name} of {topic} partition {partition}");
         let (topic, subscription) = (topic.into(), name.into());
         let request = wire::SkipMessagesRequest { topic, subscription, partition, messages };
-        let response = self.change_once("skip messages", request, |mut client, request| {
+        let response = self.change_once(&what, request, |mut client, request| {
             async move { client.skip_messages(request).await }.boxed()
         });
         let moved = response.await?.partition;
-        moved.map(MovedPartition::from_wire).ok_or_else(|| Error::nonsense("an answer lacks its partition"))
+        moved
+            .map(MovedPartition::from_wire)
+            .ok_or_else(|| Error::internal(format!("{what}: the response lacks the partition")))
     }
 
-    /// Lets a subscription go on behind the newest message, in one partition or in all. Not repeated where the outcome
-    /// is unknown.
+    /// Moves a subscription to the end of one partition or, with `None`, of all. Not retried after an unknown outcome.
     pub async fn clear_backlog(
         &self,
         topic: &str,
         name: &str,
         partition: Option<u32>,
     ) -> Result<Vec<MovedPartition>, Error> {
+        let what = format!("clear the backlog of subscription {name} of {topic}");
         let (topic, subscription) = (topic.into(), name.into());
         let request = wire::ClearBacklogRequest { topic, subscription, partition };
-        let response = self.change_once("clear backlog", request, |mut client, request| {
+        let response = self.change_once(&what, request, |mut client, request| {
             async move { client.clear_backlog(request).await }.boxed()
         });
         Ok(response.await?.partitions.into_iter().map(MovedPartition::from_wire).collect())
     }
 
-    /// A change under one request id.
-    async fn change_one<R: Clone, T>(
+    /// Makes a change that a request id makes idempotent.
+    async fn change_idempotent<R: Clone, T>(
         &self,
         what: &str,
         request: R,
@@ -202,7 +214,7 @@ impl Admin {
         self.shared.change(what, |channel| call(service(channel), request.clone())).await
     }
 
-    /// A change that has no request id: done twice it would not be the same.
+    /// Makes a change that has no request id and is not idempotent.
     async fn change_once<R: Clone, T>(
         &self,
         what: &str,
@@ -210,8 +222,8 @@ impl Admin {
         call: impl Fn(Client, R) -> BoxFuture<'static, Result<Response<T>, Status>>,
     ) -> Result<T, Error> {
         let usual = self.shared.usual(what, None);
-        let patience = usual.patience.max(usual.timeout / 2);
-        let once = Call { repeat: Repeat::Unsafe, patience, ..usual };
+        let attempt_timeout = usual.attempt_timeout.max(usual.timeout / 2);
+        let once = Call { repeat: Repeat::Unsafe, attempt_timeout, ..usual };
         self.shared.call_as(once, |channel| call(service(channel), request.clone())).await
     }
 }

@@ -1,4 +1,4 @@
-//! What calls about subscriptions take and return.
+//! Argument and result types of the subscription admin calls.
 
 use std::time::Duration;
 
@@ -13,18 +13,18 @@ use crate::{Error, Start};
 /// A subscription to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewSubscription {
-    /// TOPIC, NAMESPACE/TOPIC, TENANT/NAMESPACE/TOPIC or the full resource name.
+    /// The topic, as `TOPIC`, `NAMESPACE/TOPIC`, `TENANT/NAMESPACE/TOPIC` or the full resource name.
     pub topic: String,
-    /// Its name within the topic.
+    /// The name of the subscription within the topic.
     pub name: String,
-    /// Its settings.
+    /// The settings.
     pub settings: SubscriptionSettings,
-    /// Where it begins. An offset only in a topic of one partition.
+    /// The start position. An offset is allowed only if the topic has one partition.
     pub start: Start,
 }
 
 impl NewSubscription {
-    /// A shared subscription that begins behind the newest message, otherwise the defaults.
+    /// Describes a shared subscription with default settings that starts at [`Start::Latest`].
     pub fn new(topic: impl Into<String>, name: impl Into<String>) -> Self {
         let settings = SubscriptionSettings::default();
         Self { topic: topic.into(), name: name.into(), settings, start: Start::Latest }
@@ -34,18 +34,18 @@ impl NewSubscription {
 /// Settings of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscriptionSettings {
-    /// The kind, leases, and how often a message is tried.
+    /// The kind, the lease and the redelivery rules.
     pub rules: SubscriptionRules,
-    /// Where messages go after their last attempt. Belongs together with `rules.attempts_max`.
+    /// The topic that gets a message after its last attempt. Set it together with `rules.attempts_max`.
     pub dead_letter_topic: Option<String>,
-    /// Where messages go first after their last attempt, to be tried there as often again, later.
+    /// The topic that gets a message before the dead-letter topic does, for the same number of attempts again.
     pub retry_topic: Option<String>,
-    /// Whether retention waits for it.
+    /// Whether the subscription holds back retention.
     pub durable: bool,
-    /// Deleted after so long without a consumer, in milliseconds. `None`: never.
+    /// The subscription is deleted after this many milliseconds without a consumer. `None` sets no timeout of its own.
     pub idle_ms_max: Option<u64>,
-    /// Whether regions share it: what is acked in one of them is acked in all, and one at a time has the consumers. Said at
-    /// creation; it stays.
+    /// Whether the subscription is replicated between regions: an ack in one applies in all, and one region at a time
+    /// serves consumers. It cannot be changed after creation.
     pub replicated: bool,
 }
 
@@ -57,148 +57,149 @@ impl Default for SubscriptionSettings {
     }
 }
 
-/// A subscription as the control group has it.
+/// A subscription's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscriptionInfo {
-    /// Of which topic.
+    /// The topic.
     pub topic: TopicName,
-    /// Its name within the topic.
+    /// The name of the subscription within the topic.
     pub name: String,
-    /// This life of the name: created again it has another id.
+    /// The id. A subscription that is deleted and created again gets a new one.
     pub id: SubscriptionId,
-    /// Its settings.
+    /// The settings.
     pub settings: SubscriptionSettings,
-    /// Where it began. In partitions that were added later it began with their first message.
+    /// The start position. In partitions that were added later, the subscription started at the first message.
     pub start: Start,
-    /// Its version, for [`super::Admin::update_subscription`].
+    /// The version of the settings, for [`super::Admin::update_subscription`].
     pub etag: String,
 }
 
-/// A subscription, and how it stands in each partition of its topic.
+/// A subscription and its status in each partition of its topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SubscriptionStandings {
     /// The subscription.
     pub subscription: SubscriptionInfo,
-    /// In order of the partition number.
+    /// The partitions, ordered by number.
     pub partitions: Vec<StandingInfo>,
 }
 
-/// How a subscription stands in one partition.
+/// The status of a subscription in one partition, if it is available.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StandingInfo {
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// `Err`: why its leader could not be asked. `Ok(None)`: it does not know the subscription yet.
+    /// The status. `Err` says why the leader could not be asked, and `Ok(None)` that it does not have the subscription
+    /// yet.
     pub standing: Result<Option<Standing>, String>,
 }
 
-/// What a partition's leader knows of a subscription.
+/// The cursor state and statistics of a subscription in one partition, as reported by its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// Who said this.
+    /// The leader that answered.
     pub leader: NodeId,
-    /// The control index of the settings in force.
+    /// The control index of the settings that the partition has applied.
     pub control_index: u64,
-    /// Messages below are settled.
+    /// The ack floor: all messages below this offset are settled.
     pub floor: Offset,
-    /// What is settled above the floor: the first ranges, each from and to, the end excluded.
+    /// The first individually settled ranges above the floor, each as `(from, to)` with `to` exclusive.
     pub settled: Vec<(Offset, Offset)>,
-    /// How many ranges there are.
+    /// The total number of such ranges, which may exceed the length of `settled`.
     pub settled_ranges: u64,
-    /// The oldest offset kept.
+    /// The oldest retained offset.
     pub log_start: Offset,
-    /// The offset the next message gets.
+    /// The offset that the next message will get.
     pub log_end: Offset,
-    /// Messages to be settled, delayed ones not counted.
+    /// The number of unsettled messages, excluding delayed ones.
     pub backlog_messages: u64,
-    /// Delayed messages to be settled, due or not.
+    /// The number of unsettled delayed messages, due or not.
     pub delayed_messages: u64,
-    /// There may be fewer delayed messages than that: retention took some.
+    /// Whether `delayed_messages` is only an upper bound, because retention removed some.
     pub delayed_at_most: bool,
-    /// Rises with each seek.
+    /// Increases with each seek.
     pub seek_epoch: u64,
-    /// Messages of which an attempt failed, and which are tried again.
+    /// The number of messages with a failed attempt that will be retried.
     pub failed_messages: u64,
-    /// Dead letters on their way.
+    /// The number of dead letters that have not been moved to their topic yet.
     pub dead_letters: u64,
-    /// Messages that expired.
+    /// The number of messages that expired.
     pub expired_messages: u64,
-    /// Messages that retention took before they were settled.
+    /// The number of messages that retention removed before they were settled.
     pub dropped_messages: u64,
-    /// Where it took them last, from and to, the end excluded: from the first that was not settled to where the log began
-    /// afterwards. `None`: it never did.
+    /// The last range that retention dropped, as `(from, to)` with `to` exclusive: from the first unsettled offset to
+    /// the new log start. `None` if it never dropped any.
     pub dropped: Option<(Offset, Offset)>,
-    /// Stored bytes of the batches of which a message is to be settled; a batch counts as a whole. `None`: the leader
-    /// does not say.
+    /// The stored bytes of all batches that contain an unsettled message. `None` if the leader does not report it.
     pub backlog_bytes: Option<u64>,
-    /// There may be fewer bytes than that: too much of the log is settled in part.
+    /// Whether `backlog_bytes` is only an upper bound, because too much of the log is partly settled.
     pub backlog_bytes_at_most: bool,
-    /// Bytes of the partition that retention would remove, and keeps for subscriptions.
+    /// The bytes of the partition that retention would remove but keeps for subscriptions.
     pub retention_held_bytes: u64,
-    /// Bytes of batches that were carried up the partition's log because a subscription waits for them.
+    /// The bytes of batches that were relocated to the end of the log because a subscription still needs them.
     pub relocated_bytes: u64,
-    /// Consumers that take part.
+    /// The number of attached consumers.
     pub consumers: u64,
-    /// For how long nobody took part, at least.
+    /// A lower bound on the time since a consumer was last attached.
     pub unused: Duration,
-    /// What regions know of it. `None`: it belongs to this region alone.
+    /// The replication status, or `None` if the subscription is not replicated.
     pub shared: Option<SharedStanding>,
 }
 
-/// How a subscription that regions share stands in one partition.
+/// The replication status of a replicated subscription in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedStanding {
-    /// The region that has the consumers. `None`: that is not known in this one yet.
+    /// The region that serves the consumers, or `None` if this region does not know it yet.
     pub active_region: Option<Region>,
-    /// Rises with each takeover and each seek, in whatever region.
+    /// Increases with each takeover and each seek, in any region.
     pub epoch: u64,
-    /// Ranges of acked messages over all logs.
+    /// The number of acked ranges across all logs.
     pub acked_ranges: u64,
-    /// Messages acked here that other regions are not told of, because there are too many holes.
+    /// The number of messages acked here whose acks are not replicated, because there are too many separate acked
+    /// ranges.
     pub untold_messages: u64,
-    /// Equal where two regions know the same.
+    /// A digest of the replicated state, equal in regions that have the same state.
     pub digest: Vec<u8>,
 }
 
-/// A region that has become the active one of a subscription.
+/// The result of [`super::Admin::take_over_subscription`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TakenOver {
-    /// The epoch that began.
+    /// The new epoch.
     pub epoch: u64,
-    /// Partitions without a leader at the moment: there nothing has changed. Ask again.
+    /// The partitions that had no leader and were not taken over. Repeat the call for them.
     pub pending_partitions: Vec<u32>,
 }
 
-/// A created or changed subscription.
+/// The result of creating or updating a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscriptionCreated {
     /// The subscription after the change.
     pub subscription: SubscriptionInfo,
-    /// The control index at which it took effect.
+    /// The control index at which the change took effect.
     pub control_index: u64,
-    /// Partitions where it is not in force yet.
+    /// The partitions that have not applied the change yet.
     pub pending_partitions: Vec<u32>,
 }
 
-/// A deleted subscription.
+/// The result of deleting a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscriptionDeleted {
-    /// The control index at which it took effect.
+    /// The control index at which the change took effect.
     pub control_index: u64,
-    /// Partitions that have not dropped it yet.
+    /// The partitions that have not removed the subscription yet.
     pub pending_partitions: Vec<u32>,
 }
 
-/// Where a subscription goes on in a partition.
+/// A subscription's position in one partition after a seek, skip or clear.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MovedPartition {
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// Messages below are settled.
+    /// The ack floor: all messages below this offset are settled.
     pub floor: Offset,
-    /// The seek epoch in force.
+    /// The current seek epoch.
     pub seek_epoch: u64,
-    /// Messages that were skipped.
+    /// The number of messages skipped.
     pub skipped_messages: u64,
 }
 
@@ -211,9 +212,9 @@ impl MovedPartition {
 
 impl SubscriptionInfo {
     pub(super) fn from_wire(found: Option<wire::Subscription>) -> Result<Self, Error> {
-        let found = found.ok_or_else(|| Error::nonsense("an answer lacks its subscription"))?;
+        let found = found.ok_or_else(|| Error::internal("the response lacks the subscription"))?;
         Ok(Self {
-            topic: TopicName::parse(&found.topic).map_err(|error| Error::nonsense(error.to_string()))?,
+            topic: TopicName::parse(&found.topic).map_err(|error| Error::internal(error.to_string()))?,
             name: found.subscription,
             id: SubscriptionId(found.id),
             settings: settings_from_wire(found.settings)?,
@@ -280,11 +281,11 @@ pub(super) fn settings_to_wire(settings: &SubscriptionSettings) -> v1::Subscript
     }
 }
 
-/// One that was deleted while it was changed has none any more.
+/// A subscription that was deleted during the update has no settings.
 fn settings_from_wire(settings: Option<v1::SubscriptionSettings>) -> Result<SubscriptionSettings, Error> {
     let Some(settings) = settings else { return Ok(SubscriptionSettings::default()) };
     Ok(SubscriptionSettings {
-        rules: subscription::rules(&settings).map_err(|why| Error::nonsense(why.message))?,
+        rules: subscription::rules(&settings).map_err(|why| Error::internal(why.message))?,
         dead_letter_topic: settings.dead_letter_topic.map(short),
         retry_topic: settings.retry_topic.map(short),
         durable: settings.durable.unwrap_or(true),
@@ -293,7 +294,7 @@ fn settings_from_wire(settings: Option<v1::SubscriptionSettings>) -> Result<Subs
     })
 }
 
-/// A topic as people name it: without what is `default`.
+/// Returns the short form of a topic name, without the `default` tenant and namespace.
 fn short(topic: String) -> String {
     TopicName::parse(&topic).map_or(topic, |name| name.to_string())
 }

@@ -1,4 +1,4 @@
-//! Topics: create, look, list, change, add partitions, delete.
+//! Administers topics.
 
 use futures::FutureExt;
 use meridian_model::topology::{DeliveryPolicy, Retention};
@@ -10,8 +10,9 @@ use super::{Admin, Changed, Created, Deleted, NewTopic, PAGE_ROWS, PartitionsAdd
 use crate::Error;
 
 impl Admin {
-    /// Creates a topic and waits, bounded, until its partitions have leaders.
+    /// Creates a topic, and waits a bounded time for its partitions to have leaders.
     pub async fn create_topic(&self, topic: NewTopic) -> Result<Created, Error> {
+        let what = format!("create topic {}", topic.name);
         let request = wire::CreateTopicRequest {
             topic: topic.name,
             partitions: topic.partitions,
@@ -20,7 +21,7 @@ impl Admin {
             request_id: self.request_id(),
             delivery: Some(delivery_to_wire(topic.delivery)),
         };
-        let call = self.shared.change("create topic", |channel| {
+        let call = self.shared.change(&what, |channel| {
             let request = request.clone();
             async move { service(channel).create_topic(request).await }.boxed()
         });
@@ -32,17 +33,18 @@ impl Admin {
         })
     }
 
-    /// A topic's settings and partitions.
+    /// Returns a topic's settings and partitions.
     pub async fn get_topic(&self, topic: &str) -> Result<TopicInfo, Error> {
+        let what = format!("describe topic {topic}");
         let request = wire::GetTopicRequest { topic: topic.into() };
-        let call = self.shared.call("describe topic", |channel| {
+        let call = self.shared.call(&what, |channel| {
             let request = request.clone();
             async move { service(channel).get_topic(request).await }.boxed()
         });
         topic_from_wire(call.await?.topic)
     }
 
-    /// All topics of a tenant (empty: `default`), of one namespace or (empty) of all.
+    /// Lists the topics of a namespace. An empty `tenant` means `default`, and an empty `namespace` means all of them.
     pub async fn list_topics(&self, tenant: &str, namespace: &str) -> Result<Vec<TopicInfo>, Error> {
         let (mut topics, mut page_token) = (Vec::new(), String::new());
         loop {
@@ -67,7 +69,8 @@ impl Admin {
         }
     }
 
-    /// Replaces a topic's retention. `etag`: only if the topic is still as it was read; `None`: whatever it is.
+    /// Replaces a topic's retention limits. With an `etag`, the call fails if the topic has changed since it was read;
+    /// without one it is unconditional.
     pub async fn update_topic(
         &self,
         topic: &str,
@@ -77,7 +80,7 @@ impl Admin {
         self.change_topic(topic, retention, None, etag).await
     }
 
-    /// Replaces a topic's retention, and when its messages are delivered. `etag` as for [`Admin::update_topic`].
+    /// Replaces a topic's retention limits and its delivery policy. `etag` works as in [`Admin::update_topic`].
     pub async fn configure_topic(
         &self,
         topic: &str,
@@ -95,6 +98,7 @@ impl Admin {
         delivery: Option<DeliveryPolicy>,
         etag: Option<&str>,
     ) -> Result<Changed, Error> {
+        let what = format!("update topic {topic}");
         let request = wire::UpdateTopicRequest {
             topic: topic.into(),
             retention: Some(retention_to_wire(retention)),
@@ -102,7 +106,7 @@ impl Admin {
             request_id: self.request_id(),
             delivery: delivery.map(delivery_to_wire),
         };
-        let call = self.shared.change("update topic", |channel| {
+        let call = self.shared.change(&what, |channel| {
             let request = request.clone();
             async move { service(channel).update_topic(request).await }.boxed()
         });
@@ -115,12 +119,13 @@ impl Admin {
         })
     }
 
-    /// Raises the number of partitions to `total`. Keys re-route: the order of a key holds from then on only
-    /// within its new partition; the answer carries that warning.
+    /// Raises the number of partitions to `total`. This changes which partition a key maps to, so a key's earlier and
+    /// later messages have no order relative to each other. The result carries that warning.
     pub async fn add_partitions(&self, topic: &str, total: u32) -> Result<PartitionsAdded, Error> {
+        let what = format!("add partitions to topic {topic}");
         let request =
             wire::AddPartitionsRequest { topic: topic.into(), total, request_id: self.request_id() };
-        let call = self.shared.change("add partitions", |channel| {
+        let call = self.shared.change(&what, |channel| {
             let request = request.clone();
             async move { service(channel).add_partitions(request).await }.boxed()
         });
@@ -135,8 +140,9 @@ impl Admin {
 
     /// Deletes a topic with all its messages.
     pub async fn delete_topic(&self, topic: &str) -> Result<Deleted, Error> {
+        let what = format!("delete topic {topic}");
         let request = wire::DeleteTopicRequest { topic: topic.into(), request_id: self.request_id() };
-        let call = self.shared.change("delete topic", |channel| {
+        let call = self.shared.change(&what, |channel| {
             let request = request.clone();
             async move { service(channel).delete_topic(request).await }.boxed()
         });

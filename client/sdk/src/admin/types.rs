@@ -1,4 +1,4 @@
-//! What admin calls take and return.
+//! Argument and result types of the topic and cluster admin calls.
 
 use meridian_model::topology::{DeliveryPolicy, Retention};
 use meridian_model::{ClusterId, GroupId, LogId, NodeId, Offset, TopicName};
@@ -10,107 +10,107 @@ use crate::metadata::log_id;
 /// A topic to create.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewTopic {
-    /// TOPIC, NAMESPACE/TOPIC, TENANT/NAMESPACE/TOPIC or the full resource name.
+    /// The topic, as `TOPIC`, `NAMESPACE/TOPIC`, `TENANT/NAMESPACE/TOPIC` or the full resource name.
     pub name: String,
-    /// 0: one.
+    /// The number of partitions. 0 means one.
     pub partitions: u32,
-    /// Copies of each partition. 0: three, or as many as there are nodes.
+    /// The number of replicas per partition. 0 means three, or the number of nodes if there are fewer.
     pub replication: u32,
-    /// What is kept. Default: everything, for ever.
+    /// The retention limits. Default: keep everything.
     pub retention: Retention,
-    /// When messages are delivered to subscriptions. Default: delayed for seven days at most, and never expired.
+    /// The TTL and delay limit for subscriptions. Default: no expiry, and delays of up to seven days.
     pub delivery: DeliveryPolicy,
 }
 
 impl NewTopic {
-    /// A topic with this many partitions, otherwise the defaults.
+    /// Describes a topic with this many partitions and default settings.
     pub fn new(name: impl Into<String>, partitions: u32) -> Self {
         Self { name: name.into(), partitions, ..Self::default() }
     }
 }
 
-/// A topic as the control group has it.
+/// A topic's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicInfo {
-    /// Its full name.
+    /// The full name.
     pub name: TopicName,
-    /// Copies of each partition.
+    /// The number of replicas per partition.
     pub replication: u32,
-    /// What is kept.
+    /// The retention limits.
     pub retention: Retention,
-    /// What it says itself of when messages are delivered to subscriptions.
+    /// The topic's own TTL and delay limit.
     pub delivery: DeliveryPolicy,
-    /// What holds: where it says nothing, what its namespace says.
+    /// The effective TTL and delay limit: the topic's own, with the namespace's as defaults.
     pub delivery_in_force: DeliveryPolicy,
-    /// In order of the partition number.
+    /// The partitions, ordered by number.
     pub partitions: Vec<PartitionInfo>,
-    /// Its version, for [`super::Admin::update_topic`].
+    /// The version of the settings, for [`super::Admin::update_topic`].
     pub etag: String,
-    /// Being deleted: refuses publishes.
+    /// Whether the topic is being deleted, in which case it rejects publishes.
     pub deleting: bool,
 }
 
 /// A partition of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionInfo {
-    /// Its number within the topic.
+    /// The partition number.
     pub partition: u32,
-    /// Its Raft group.
+    /// The partition's Raft group.
     pub group: GroupId,
-    /// The identity of its history.
+    /// The log id. It changes if the topic is recreated or the partition undergoes unsafe recovery.
     pub log: LogId,
-    /// The nodes that hold a copy.
+    /// The nodes that hold a replica.
     pub replicas: Vec<NodeId>,
-    /// The node believed to lead.
+    /// The last known leader, if there is one.
     pub leader: Option<NodeId>,
 }
 
-/// A created topic.
+/// The result of creating a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Created {
     /// The topic.
     pub topic: TopicInfo,
-    /// The control index at which it took effect.
+    /// The control index at which the change took effect.
     pub control_index: u64,
-    /// Partitions without a leader yet.
+    /// The partitions that have no leader yet.
     pub pending_partitions: Vec<u32>,
 }
 
-/// A changed topic.
+/// The result of updating a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Changed {
     /// The topic after the change.
     pub topic: TopicInfo,
-    /// The control index at which it took effect.
+    /// The control index at which the change took effect.
     pub control_index: u64,
-    /// Partitions where the change is not active yet.
+    /// The partitions that have not applied the change yet.
     pub pending_partitions: Vec<u32>,
 }
 
-/// A topic with more partitions.
+/// The result of adding partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionsAdded {
     /// The topic after the change.
     pub topic: TopicInfo,
-    /// The control index at which it took effect.
+    /// The control index at which the change took effect.
     pub control_index: u64,
-    /// What the caller should know: keys re-route.
+    /// A warning that keys now map to different partitions.
     pub warning: String,
 }
 
-/// A deleted topic.
+/// The result of deleting a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deleted {
-    /// The control index at which it took effect.
+    /// The control index at which the change took effect.
     pub control_index: u64,
-    /// Sealed, but not every partition has confirmed yet.
+    /// Whether the topic is sealed but some partitions have not confirmed the deletion yet.
     pub pending: bool,
 }
 
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterInfo {
-    /// `None`: not formed yet.
+    /// The cluster id, or `None` if the cluster has not formed yet.
     pub cluster: Option<ClusterId>,
     /// The region's name.
     pub name: String,
@@ -118,50 +118,50 @@ pub struct ClusterInfo {
     pub answering_node: NodeId,
     /// All nodes.
     pub nodes: Vec<NodeInfo>,
-    /// Every group on the answering node, where asked for.
+    /// Every Raft group on the answering node, if requested.
     pub groups: Vec<GroupInfo>,
     /// The version the answering node runs.
     pub version: String,
 }
 
-/// A node.
+/// The status of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeInfo {
-    /// Its number.
+    /// The node id.
     pub node: NodeId,
-    /// `host:port` for clients.
+    /// The `host:port` for clients.
     pub client_address: String,
-    /// `host:port` for other nodes.
+    /// The `host:port` for other nodes.
     pub raft_address: String,
-    /// Its failure zone.
+    /// The node's failure zone.
     pub zone: String,
-    /// Whether the answering node has heard from it lately.
+    /// Whether the answering node has heard from it recently.
     pub reachable: bool,
-    /// How far its clock is from the answering node's, in milliseconds.
+    /// The offset of its clock from the answering node's, in milliseconds.
     pub clock_offset_ms: Option<i64>,
-    /// What it is there for.
+    /// The node's state.
     pub duty: NodeDuty,
-    /// Copies of partitions placed on it, those on their way out included.
+    /// The number of partition replicas placed on it, including those being moved away.
     pub copies: u64,
-    /// Partitions it leads, as far as the answering node knows.
+    /// The number of partitions that it leads, as far as the answering node knows.
     pub leads: u64,
-    /// Copies on their way to it or from it.
+    /// The number of replicas being moved to or from it.
     pub moving: u64,
 }
 
-/// What a node is there for.
+/// The administrative state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeDuty {
-    /// It carries copies and leads.
+    /// The node holds replicas and can lead.
     Serving,
-    /// It leads nothing where another can, and gets no new copies.
+    /// The node gets no new replicas, and leads only where no other node can.
     Draining,
-    /// Its copies move to other nodes; then it is forgotten.
+    /// The node is being decommissioned: its replicas move to other nodes, and it is then removed.
     Leaving,
 }
 
 impl NodeDuty {
-    /// In one word.
+    /// Returns the state's lower-case name.
     pub fn name(self) -> &'static str {
         match self {
             NodeDuty::Serving => "serving",
@@ -171,16 +171,16 @@ impl NodeDuty {
     }
 }
 
-/// A Raft group on one node.
+/// The status of a Raft group on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupInfo {
-    /// Its number; the control group is [`GroupId::CONTROL`].
+    /// The group id. The control group is [`GroupId::CONTROL`].
     pub group: GroupId,
-    /// Its topic; empty for the control group.
+    /// The topic, or empty for the control group.
     pub topic: String,
-    /// Its partition.
+    /// The partition number.
     pub partition: u32,
-    /// The node believed to lead.
+    /// The last known leader, if there is one.
     pub leader: Option<NodeId>,
     /// The Raft term.
     pub term: u64,
@@ -190,26 +190,27 @@ pub struct GroupInfo {
     pub applied_index: u64,
     /// The last Raft index purged.
     pub purged_index: u64,
-    /// The oldest offset kept.
+    /// The oldest retained offset.
     pub log_start: Offset,
-    /// The offset the next message gets.
+    /// The offset that the next message will get.
     pub log_end: Offset,
-    /// Bytes of stored batches.
+    /// The bytes of stored batches.
     pub log_bytes: u64,
-    /// The nodes that vote.
+    /// The voters.
     pub voters: Vec<NodeId>,
-    /// The nodes that learn.
+    /// The learners.
     pub learners: Vec<NodeId>,
-    /// Entries that each of them lacks still, in the same order. Empty where the answering node does not lead.
+    /// The number of entries that each learner lacks, in the order of `learners`. Empty unless the answering node
+    /// leads.
     pub learner_lags: Vec<u64>,
 }
 
-/// How far a node that is drained is.
+/// The progress of draining a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DrainInfo {
-    /// The control index at which it is drained, or serves.
+    /// The control index at which the change took effect.
     pub control_index: u64,
-    /// Groups that it leads still, the control group included.
+    /// The number of groups that the node still leads, including the control group.
     pub leads: u64,
 }
 
@@ -218,7 +219,7 @@ pub(super) fn retention_to_wire(retention: Retention) -> wire::Retention {
 }
 
 pub(super) fn topic_from_wire(topic: Option<wire::Topic>) -> Result<TopicInfo, Error> {
-    let topic = topic.ok_or_else(|| Error::nonsense("an answer lacks its topic"))?;
+    let topic = topic.ok_or_else(|| Error::internal("the response lacks the topic"))?;
     let partitions = topic.partitions.into_iter().map(|partition| {
         Ok(PartitionInfo {
             partition: partition.partition,
@@ -230,11 +231,11 @@ pub(super) fn topic_from_wire(topic: Option<wire::Topic>) -> Result<TopicInfo, E
     });
     let retention = topic.retention.unwrap_or_default();
     Ok(TopicInfo {
-        name: TopicName::parse(&topic.topic).map_err(|error| Error::nonsense(error.to_string()))?,
+        name: TopicName::parse(&topic.topic).map_err(|error| Error::internal(error.to_string()))?,
         replication: topic.replication,
         retention: Retention { age_ms: retention.age_ms, bytes: retention.bytes },
         delivery: requests::delivery(topic.delivery),
-        // Nodes of an earlier version say only what the topic does.
+        // Older nodes report only the topic's own policy.
         delivery_in_force: requests::delivery(topic.delivery_in_force.or(topic.delivery)),
         partitions: partitions.collect::<Result<_, Error>>()?,
         etag: topic.etag,
@@ -261,7 +262,7 @@ fn node_from_wire(node: wire::NodeStatus) -> NodeInfo {
     let duty = match node.duty() {
         wire::NodeDuty::Draining => NodeDuty::Draining,
         wire::NodeDuty::Leaving => NodeDuty::Leaving,
-        // Nodes of an earlier version know of no duties.
+        // Older nodes report no state.
         wire::NodeDuty::Serving | wire::NodeDuty::Unspecified => NodeDuty::Serving,
     };
     NodeInfo {

@@ -1,4 +1,4 @@
-//! Setting up a consumer.
+//! The consumer builder.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,10 @@ use super::{Consumer, task};
 use crate::client::Shared;
 use crate::{Error, Start};
 
-/// A consumer before it is opened.
+/// Configures and opens a [`Consumer`]. Created by [`Client::consumer`](crate::Client::consumer).
+///
+/// Settings "of a new subscription" apply only if [`ConsumerBuilder::create`] is set and the subscription does not
+/// exist.
 #[must_use = "a consumer is opened by `open`"]
 pub struct ConsumerBuilder {
     shared: Arc<Shared>,
@@ -20,51 +23,55 @@ impl ConsumerBuilder {
         Self { shared, settings: Settings::new(topics) }
     }
 
-    /// The name of the subscription, which each of the topics has one of. Required.
+    /// Sets the name of the subscription, which is the same on every topic. Required.
     pub fn subscription(mut self, name: impl Into<String>) -> Self {
         self.settings.subscription = name.into();
         self
     }
 
-    /// Its kind; opening fails where the subscription is of another one. Default: shared.
+    /// Sets the kind of the subscription. Opening fails if the existing subscription has another kind. Default: shared.
     pub fn kind(mut self, kind: Kind) -> Self {
         self.settings.kind = kind;
         self
     }
 
-    /// Create the subscription where a topic has none of that name. Default: no.
+    /// Creates the subscription on topics that do not have it. Default: `false`.
     pub fn create(mut self, create: bool) -> Self {
         self.settings.create = create;
         self
     }
 
-    /// Where one that is created begins. Default: behind the newest message.
+    /// Sets the start position of a new subscription. Default: [`Start::Latest`].
     pub fn start(mut self, start: Start) -> Self {
         self.settings.start = Some(start);
         self
     }
 
-    /// For one that is created: how long a consumer may hold a message without a word. Default: 30 s.
+    /// Sets the lease of a new subscription: how long a consumer may hold a message without acking, nacking or
+    /// extending it. Default: 30 s.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.settings.lease = Some(lease);
         self
     }
 
-    /// For one that is created: how long a refused message waits. Default: 1 s, doubled up to 60 s.
+    /// Sets the redelivery backoff of a new subscription. Default: 1 s, doubling up to 60 s.
     pub fn backoff(mut self, backoff: RedeliveryBackoff) -> Self {
         self.settings.backoff = Some(backoff);
         self
     }
 
-    /// For one that is created: after so many failed attempts a message goes to the dead-letter topic. Default: never.
+    /// Sets the dead-letter topic of a new subscription, which gets a message after `attempts_max` failed attempts.
+    /// Default: none, so messages are retried indefinitely.
     pub fn dead_letters(mut self, attempts_max: u32, topic: impl Into<String>) -> Self {
         self.settings.attempts_max = Some(attempts_max);
         self.settings.dead_letter_topic = Some(topic.into());
         self
     }
 
-    /// Take from this topic too, and, for a subscription that is created: after their last attempt messages go there,
-    /// come again after the backoff, and go to the dead-letter topic only when as many attempts have failed there.
+    /// Also consumes `topic`, and sets it as the retry topic of a new subscription.
+    ///
+    /// A message that has used its attempts moves to the retry topic and is redelivered from there after the backoff.
+    /// It is dead-lettered only after the same number of attempts has failed again.
     pub fn retries(mut self, topic: impl Into<String>) -> Self {
         let topic = topic.into();
         if !self.settings.topics.contains(&topic) {
@@ -74,97 +81,103 @@ impl ConsumerBuilder {
         self
     }
 
-    /// For one that is created: whether retention waits for it, and it lives on without consumers. Otherwise it ends ten
-    /// seconds after its last consumer has gone, with what was acked. Default: it does.
+    /// Sets whether a new subscription is durable: it holds back retention and outlives its consumers. A non-durable
+    /// one is deleted, with its acks, 10 s after its last consumer leaves. Default: `true`.
     pub fn durable(mut self, durable: bool) -> Self {
         self.settings.durable = durable;
         self
     }
 
-    /// For one that is created: whether regions share it, so that consumers can move between them. What is acked in one is
-    /// acked in all; one region at a time has the consumers. Default: no.
+    /// Sets whether a new subscription is replicated between regions, so that consumers can move. An ack in one region
+    /// applies in all, and only the active region serves consumers. Default: `false`.
     pub fn replicated(mut self, replicated: bool) -> Self {
         self.settings.replicated = replicated;
         self
     }
 
-    /// What to do where another region has the consumers of the subscription. Default: opening fails.
+    /// Sets what happens if the subscription is active in another region. Default: [`TakeOver::Never`].
     pub fn take_over(mut self, take_over: TakeOver) -> Self {
         self.settings.take_over = take_over;
         self
     }
 
-    /// For one that is created: deleted after so long without a consumer. Default: never.
+    /// Sets the idle timeout of a new subscription, which is deleted after this long without a consumer. Default: none.
     pub fn idle_max(mut self, idle: Duration) -> Self {
         self.settings.idle_max = Some(idle);
         self
     }
 
-    /// Who this consumer is, for nodes. Default: drawn at random.
+    /// Sets the id by which nodes recognize this consumer. Default: random.
     pub fn consumer_id(mut self, id: [u8; 16]) -> Self {
         self.settings.consumer_id = Some(id);
         self
     }
 
-    /// Failover: the lowest has the partitions; consumers with the same one share them. Default: 0.
+    /// Sets the priority in a failover subscription. The consumers with the lowest value share the partitions. Default:
+    /// 0.
     pub fn priority(mut self, priority: u32) -> Self {
         self.settings.priority = priority;
         self
     }
 
-    /// Key-shared: the keys that this consumer wants, by the upper 16 bits of their hash, both ends included. Default:
-    /// keys are spread over all consumers.
+    /// Sets the keys that this consumer takes in a key-shared subscription, as inclusive ranges of the upper 16 bits of
+    /// the key hash. Default: keys are spread over all consumers.
     pub fn key_ranges(mut self, ranges: impl IntoIterator<Item = (u16, u16)>) -> Self {
         self.settings.key_ranges = ranges.into_iter().collect();
         self
     }
 
-    /// Let whole batches travel and be unpacked here, which verifies the checksum end to end. Exclusive and failover
-    /// only. Default: no.
+    /// Receives whole batches and decodes them in the client, which verifies their checksums end to end. Only for
+    /// exclusive and failover subscriptions. Default: `false`.
     pub fn batches(mut self, batches: bool) -> Self {
         self.settings.batches = batches;
         self
     }
 
-    /// Messages that wait here for the application at most. There is room for 1,000 at first, and for more where they are
-    /// taken quickly: what waits here waits for no other consumer. More are asked for once half of the room is free.
-    /// Default: 10,000.
+    /// Sets the maximum number of prefetched messages. Default: 10,000.
+    ///
+    /// Prefetched messages are unavailable to other consumers, so the queue starts at no more than 1,000 and grows only
+    /// if the application drains it quickly. More messages are requested when it is half empty.
     pub fn queue_messages_max(mut self, messages: u64) -> Self {
         self.settings.queue.messages = messages;
         self
     }
 
-    /// Bytes of messages that wait here. Default: 16 MiB.
+    /// Sets the maximum size of the prefetched messages in bytes. Default: 16 MiB.
     pub fn queue_bytes_max(mut self, bytes: u64) -> Self {
         self.settings.queue.bytes = bytes;
         self
     }
 
-    /// Messages that are held and not settled, those among them whose acks are not durable yet: at the bound no more are asked
-    /// for. Default, and at most: 16,000.
+    /// Sets the maximum number of unsettled messages, including those whose acks are not durable yet. At the limit, no
+    /// more are requested. Default and maximum: 16,000.
     pub fn held_max(mut self, messages: u64) -> Self {
         self.settings.held_max = messages;
         self
     }
 
-    /// Extend the leases of whatever is held, at half their time, for as long as it is held. An application that hangs
-    /// keeps its messages then. Default: no.
+    /// Extends the lease of every held message automatically, at half its length. An application that hangs then keeps
+    /// its messages. Default: `false`.
     pub fn extend_leases(mut self, extend: bool) -> Self {
         self.settings.extends = extend;
         self
     }
 
-    /// How long no node may be reachable before the consumer fails. Default: two minutes.
+    /// Sets how long all nodes may be unreachable before the consumer fails. Default: 2 minutes.
     pub fn patience(mut self, patience: Duration) -> Self {
         self.settings.patience = patience;
         self
     }
 
-    /// Opens the consumer: some node knows of it, and partitions are attached to it in turn.
+    /// Opens the consumer on a node, which then attaches the partitions one by one.
     ///
-    /// Errors: [`Error::Invalid`] for a wrong setting, `NOT_FOUND` for an unknown topic or subscription, `OTHER_KIND`,
-    /// `CONSUMER_PRESENT`, `ACTIVE_ELSEWHERE`, [`Error::Connect`] or [`Error::Timeout`] when the cluster cannot be reached. Cancellation
-    /// safe: what was begun counts as gone after a while.
+    /// Cancellation safe: the cluster forgets a half-opened consumer after a while.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] for an invalid setting; `NOT_FOUND` for an unknown topic or subscription; `OTHER_KIND`,
+    /// `CONSUMER_PRESENT` or `ACTIVE_ELSEWHERE`; and [`Error::Connect`] or [`Error::Timeout`] if the cluster is
+    /// unreachable.
     pub async fn open(self) -> Result<Consumer, Error> {
         self.settings.check()?;
         task::open(self.shared, self.settings).await

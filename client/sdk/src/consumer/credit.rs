@@ -1,21 +1,21 @@
-//! Credit: how much more the node may send, so that what waits here stays within its bounds.
+//! Credit-based flow control, which keeps the prefetch queue within its limits.
 //!
-//! What waits at one consumer waits for no other. So there is room for a few messages at first, and for more only where they
-//! are taken quickly: as Pulsar's receiver queues that scale, and TCP's receive windows.
+//! A prefetched message is unavailable to other consumers. The queue therefore starts small and grows only if it is
+//! drained quickly, like Pulsar's auto-scaled receiver queue or a TCP receive window.
 
 use std::time::Duration;
 
 use meridian_model::limits;
 use tokio::time::Instant;
 
-/// Messages that a node may send beyond what it was granted: one frame, which may be a whole batch.
+/// How many messages a node may send beyond its credit: one frame, which may be a whole batch.
 const BEYOND_MAX: u64 = limits::BATCH_MESSAGES_MAX as u64;
-/// Messages that there is room for at first, if there may be.
-const ROOM_FIRST: u64 = 1_000;
-/// How long a full queue should last: longer than it takes until more comes from a cluster that is busy.
+/// The initial queue capacity in messages, unless the configured maximum is lower.
+const CAPACITY_FIRST: u64 = 1_000;
+/// How long a full queue should last. It exceeds the time that a busy cluster takes to refill it.
 const LASTS: Duration = Duration::from_millis(250);
 
-/// So many messages, and bytes of them.
+/// A number of messages and their size in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Amount {
     pub(super) messages: u64,
@@ -23,26 +23,26 @@ pub(super) struct Amount {
 }
 
 impl Amount {
-    /// One message that takes so many bytes in its batch.
+    /// One message of `bytes` bytes in its batch.
     #[cfg(test)]
     pub(super) fn one(bytes: u64) -> Self {
         Self { messages: 1, bytes }
     }
 }
 
-/// What a consumer has room for, what it has promised to take, and what waits.
+/// A consumer's queue capacity, outstanding credit and queued messages.
 #[derive(Debug)]
 pub(super) struct Credit {
     max: Amount,
-    /// Messages that there is room for now.
-    room_messages: u64,
-    /// When something was granted last.
+    /// The current queue capacity in messages.
+    capacity: u64,
+    /// When credit was last granted.
     granted_at: Instant,
-    /// Messages that are held and not settled, those that wait included.
+    /// Maximum unsettled messages, including queued ones.
     held_max: u64,
-    /// Below zero: the last batch had more messages than were left.
+    /// Negative if the last batch exceeded the remaining credit.
     granted_messages: i64,
-    /// Below zero: the last message was larger than what was left.
+    /// Negative if the last message exceeded the remaining credit.
     granted_bytes: i64,
     waiting: Amount,
 }
@@ -51,7 +51,7 @@ impl Credit {
     pub(super) fn new(max: Amount, held_max: u64, now: Instant) -> Self {
         Self {
             max,
-            room_messages: max.messages.min(ROOM_FIRST),
+            capacity: max.messages.min(CAPACITY_FIRST),
             granted_at: now,
             held_max,
             granted_messages: 0,
@@ -60,47 +60,47 @@ impl Credit {
         }
     }
 
-    /// What a new stream begins with. What an earlier one was granted is void.
+    /// Returns the initial credit of a new stream. Credit granted to earlier streams is void.
     pub(super) fn begin(&mut self, held: u64) -> Amount {
         (self.granted_messages, self.granted_bytes) = (0, 0);
-        let room = self.room(held);
-        self.grant(room)
+        let free = self.free(held);
+        self.grant(free)
     }
 
-    /// What is to be granted now: all there is room for, once that is half of what there can be, or nothing is left
-    /// to do.
+    /// Returns the credit to grant now: all free capacity, once that is half of the total or the consumer has run dry.
     pub(super) fn due(&mut self, held: u64, now: Instant) -> Option<Amount> {
         if !self.is_due(held) {
             return None;
         }
-        self.make_room(self.room(held).messages, now);
-        // Where there is less room than before, what was granted may be enough.
-        let room = self.room(held);
-        (room != Amount::default()).then(|| self.grant(room))
+        self.resize(self.free(held).messages, now);
+        // If the capacity has shrunk, the outstanding credit may already cover it.
+        let free = self.free(held);
+        (free != Amount::default()).then(|| self.grant(free))
     }
 
-    /// Makes more room where what was there is taken in less time than it should last, and less where it lasts long.
-    fn make_room(&mut self, taken: u64, now: Instant) {
+    /// Doubles the capacity if the queue drains faster than the target time, and halves it if it drains much more
+    /// slowly.
+    fn resize(&mut self, taken: u64, now: Instant) {
         let took = now.saturating_duration_since(std::mem::replace(&mut self.granted_at, now));
-        let lasts = took.as_secs_f64() * self.room_messages as f64 / taken.max(1) as f64;
+        let lasts = took.as_secs_f64() * self.capacity as f64 / taken.max(1) as f64;
         if lasts < LASTS.as_secs_f64() {
-            self.room_messages = self.room_messages.saturating_mul(2).min(self.max.messages);
+            self.capacity = self.capacity.saturating_mul(2).min(self.max.messages);
         } else if lasts > 4.0 * LASTS.as_secs_f64() {
-            self.room_messages = (self.room_messages / 2).max(ROOM_FIRST.min(self.max.messages));
+            self.capacity = (self.capacity / 2).max(CAPACITY_FIRST.min(self.max.messages));
         }
     }
 
-    /// Whether something is to be granted now.
+    /// Whether credit should be granted now.
     pub(super) fn is_due(&self, held: u64) -> bool {
-        let (room, idle) = (self.room(held), self.waiting.messages == 0);
-        let messages = room.messages > 0
-            && (room.messages >= self.room_messages.div_ceil(2) || (idle && self.granted_messages <= 0));
+        let (free, idle) = (self.free(held), self.waiting.messages == 0);
+        let messages = free.messages > 0
+            && (free.messages >= self.capacity.div_ceil(2) || (idle && self.granted_messages <= 0));
         let bytes =
-            room.bytes > 0 && (room.bytes >= self.max.bytes.div_ceil(2) || (idle && self.granted_bytes <= 0));
+            free.bytes > 0 && (free.bytes >= self.max.bytes.div_ceil(2) || (idle && self.granted_bytes <= 0));
         messages || bytes
     }
 
-    /// Messages came. `false`: far more than ever fitted.
+    /// Records received messages. Returns `false` if they far exceed any credit granted.
     pub(super) fn arrived(&mut self, came: Amount) -> bool {
         self.granted_messages = self.granted_messages.saturating_sub_unsigned(came.messages);
         self.granted_bytes = self.granted_bytes.saturating_sub_unsigned(came.bytes);
@@ -109,14 +109,14 @@ impl Credit {
         self.waiting.messages <= self.max.messages.saturating_mul(4).saturating_add(BEYOND_MAX)
     }
 
-    /// Messages wait no longer.
+    /// Records that messages have left the queue.
     pub(super) fn taken(&mut self, gone: Amount) {
         self.waiting.messages = self.waiting.messages.saturating_sub(gone.messages);
         self.waiting.bytes = self.waiting.bytes.saturating_sub(gone.bytes);
     }
 
-    fn room(&self, held: u64) -> Amount {
-        let waiting = self.room_messages.saturating_sub(self.waiting.messages);
+    fn free(&self, held: u64) -> Amount {
+        let waiting = self.capacity.saturating_sub(self.waiting.messages);
         let messages = waiting.min(self.held_max.saturating_sub(held));
         let bytes = self.max.bytes.saturating_sub(self.waiting.bytes);
         Amount {
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn more_is_granted_once_half_is_free() {
+    fn credit_is_granted_when_half_is_free() {
         let mut credit = credit();
         for held in 1..=10 {
             assert!(credit.arrived(Amount::one(10)));
@@ -160,19 +160,19 @@ mod tests {
     }
 
     #[test]
-    fn who_takes_quickly_has_room_for_more_and_who_does_not_keeps_little_from_others() {
+    fn queue_capacity_follows_consumption_rate() {
         let mut now = Instant::now();
         let mut credit = Credit::new(Amount { messages: 10_000, bytes: 1 << 30 }, 100_000, now);
         credit.begin(0);
         let mut asked = |credit: &mut Credit, per_s: u64| {
             for _ in 0..40 {
-                let half = credit.room_messages / 2;
+                let half = credit.capacity / 2;
                 credit.arrived(Amount { messages: half, bytes: half });
                 credit.taken(Amount { messages: half, bytes: half });
                 now += Duration::from_secs(1) * half as u32 / per_s as u32;
                 let _ = credit.due(0, now);
             }
-            credit.room_messages
+            credit.capacity
         };
         assert_eq!(asked(&mut credit, 100), 1_000, "ten seconds' worth");
         assert_eq!(asked(&mut credit, 5_000), 2_000, "at least a quarter of a second's worth");
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_large_messages_are_bounded_by_their_bytes() {
+    fn credit_limits_bytes() {
         let mut credit = credit();
         assert!(credit.arrived(Amount::one(1_200)));
         assert_eq!(credit.due(1, Instant::now()), None);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_and_not_settled_is_bounded_too() {
+    fn credit_limits_unsettled_messages() {
         let mut credit = Credit::new(Amount { messages: 10, bytes: 1_000 }, 12, Instant::now());
         credit.begin(0);
         for _ in 0..10 {
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_batch_took_beyond_the_credit_is_granted_once_more() {
+    fn credit_overshoot_is_granted_again() {
         let mut credit = credit();
         let batch = Amount { messages: 25, bytes: 250 };
         assert!(credit.arrived(batch));
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_stream_begins_with_what_is_free_and_a_flood_is_noticed() {
+    fn new_stream_gets_free_credit_and_flood_is_detected() {
         let mut credit = credit();
         credit.arrived(Amount { messages: 4, bytes: 400 });
         assert_eq!(credit.begin(4), Amount { messages: 6, bytes: 600 });

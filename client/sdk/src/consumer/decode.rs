@@ -1,4 +1,4 @@
-//! From what a node sends to messages in hand.
+//! Decodes a node's responses into deliveries.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::sources::Source;
 use crate::Error;
 use crate::metadata::log_id;
 
-/// Where messages come from, and what they have in common.
+/// The partition and epochs that the messages of one response share.
 pub(super) struct Origin<'a> {
     pub(super) slot: Slot,
     pub(super) source: &'a Source,
@@ -20,7 +20,7 @@ pub(super) struct Origin<'a> {
 }
 
 impl Origin<'_> {
-    /// A single message. `None`: the node named none.
+    /// Converts a single message. Returns `None` if the response has none.
     pub(super) fn message(&self, delivered: DeliveredMessage) -> Option<Delivery> {
         let DeliveredMessage { message, attempt, lease_until_ms, deliver_at_ms } = delivered;
         let message = message?;
@@ -46,7 +46,8 @@ impl Origin<'_> {
         })
     }
 
-    /// Whole batches, verified: the messages of them that are delivered, in order, and what is wrong with others.
+    /// Verifies and decodes whole batches. Returns the delivered messages in order, and an error for each corrupt
+    /// batch.
     pub(super) fn batches(&self, delivered: DeliveredBatches) -> (Vec<Delivery>, Vec<Error>) {
         let (mut all, mut damaged) = (Vec::new(), Vec::new());
         for stored in &delivered.batches {
@@ -121,8 +122,8 @@ mod tests {
     fn origin(test: impl FnOnce(Origin<'_>)) {
         let mut sources = Sources::default();
         let log_id = vec![7; 16].into();
-        let told = SubscribeSource { topic: "t".into(), partition: 3, log_id, ..Default::default() };
-        let slot = sources.name(&told).expect("named").slot;
+        let reported = SubscribeSource { topic: "t".into(), partition: 3, log_id, ..Default::default() };
+        let slot = sources.name(&reported).expect("named").slot;
         test(Origin { slot, source: sources.get(slot), epochs: Epochs { owner: 4, ..Epochs::default() } });
     }
 
@@ -152,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told_and_costs_one_batch() {
+    fn corrupt_batch_is_reported_and_others_are_delivered() {
         origin(|origin| {
             let (mut bad, good) = (stored(0, &["a"]), stored(1, &["b"]));
             let mut bytes = bad.batch.to_vec();

@@ -1,4 +1,4 @@
-//! A message in the hands of a consumer.
+//! A message delivered to a consumer.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,61 +8,61 @@ use meridian_model::{LogId, MessageId, Offset, ProducerId, UnixMs};
 
 use super::hold::{Epochs, Hold, Revoked};
 
-/// A message, delivered. It stays this consumer's until it is acked, refused, or its lease ends; dropping it does none
-/// of these.
+/// A message delivered to a consumer. The consumer holds it until it is acked or nacked or its lease expires; dropping
+/// this value does none of these.
 #[derive(Clone)]
 pub struct Delivery {
     /// The topic's resource name.
     pub topic: Arc<str>,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// The history of the partition it belongs to.
+    /// The id of the partition's log.
     pub log: LogId,
-    /// Its position.
+    /// The offset in the partition.
     pub offset: Offset,
-    /// When the leader appended it.
+    /// When the leader appended the message.
     pub appended_at: UnixMs,
-    /// Who sent it; nil: nobody in particular.
+    /// The id of the producer, or nil if the message was published without one.
     pub producer: ProducerId,
     /// The producer's epoch.
     pub epoch: u32,
-    /// Its number in the producer's sequence in this partition.
+    /// The producer's sequence number for the message in this partition.
     pub sequence: u64,
-    /// Its key.
+    /// The key, if any.
     pub key: Option<Bytes>,
-    /// Small named values.
+    /// The properties, as pairs of name and value.
     pub properties: Vec<(String, Bytes)>,
-    /// What the application sent.
+    /// The payload.
     pub body: Bytes,
-    /// From 1: one more than have failed.
+    /// The delivery attempt: 1 plus the number of failed attempts.
     pub attempt: u32,
-    /// When its lease ends, by the node's clock, unless it is extended.
+    /// When the lease expires unless it is extended, by the node's clock.
     pub lease_until: UnixMs,
-    /// When it was to be delivered; zero: it was not delayed.
+    /// The requested delivery time, or zero if the message was not delayed.
     pub deliver_at: UnixMs,
-    /// What it took of the credit in bytes.
+    /// The bytes of credit that it used.
     pub(super) cost_bytes: u64,
     pub(super) hold: Arc<Hold>,
 }
 
 impl Delivery {
-    /// The message's name for ever.
+    /// Returns the permanent id of the message.
     pub fn id(&self) -> MessageId {
         MessageId { log: self.log, offset: self.offset }
     }
 
-    /// Whether this consumer is known not to hold it any more: settled by this consumer, lost, or given to another.
-    /// `false` proves nothing: the news may be on its way.
+    /// Whether this consumer is known to no longer hold the message: it was settled, lost or given to another consumer.
+    /// `false` is no guarantee, because a revocation may be in flight.
     pub fn is_revoked(&self) -> bool {
         self.hold.revoked().is_some()
     }
 
-    /// Why it is this consumer's no longer; [`Revoked::Settled`] also where this consumer settled it.
+    /// Returns why this consumer no longer holds the message. The reason is [`Revoked::Settled`] after its own ack too.
     pub fn revoked(&self) -> Option<Revoked> {
         self.hold.revoked()
     }
 
-    /// Under which circumstances it was delivered.
+    /// Returns the epochs under which the message was delivered.
     pub fn epochs(&self) -> Epochs {
         self.hold.epochs
     }

@@ -1,4 +1,4 @@
-//! The messages that this consumer holds: delivered and not settled, whether or not the application has seen them.
+//! The set of unsettled messages that a consumer holds, whether or not the application has seen them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,20 +7,20 @@ use std::time::Duration;
 use meridian_proto::v1::DeliveredRange;
 use tokio::time::Instant;
 
-use super::claims::Verb;
 use super::hold::{Epochs, Hold, Revoked, Slot};
+use super::outbox::ActionKind;
 
-/// What is known of one of them.
+/// The state of one held message.
 #[derive(Debug)]
 struct Entry {
     hold: Arc<Hold>,
-    /// It was acked or refused, and nobody has confirmed that yet.
-    decided: Option<Verb>,
-    /// When its lease is to be extended next, and how often.
+    /// An ack or nack that is not confirmed yet.
+    decided: Option<ActionKind>,
+    /// The time of the next lease extension, and the interval.
     extend: Option<(Instant, Duration)>,
 }
 
-/// Neighbours of a partition, from the first up to, and without, the last.
+/// Consecutive offsets `[from, to)` of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) from: u64,
@@ -36,14 +36,14 @@ impl Run {
     }
 }
 
-/// The held set.
+/// The held messages, by partition and offset.
 #[derive(Debug, Default)]
-pub(super) struct Held {
+pub(super) struct HeldSet {
     messages: BTreeMap<(Slot, u64), Entry>,
     extensions: BTreeSet<(Instant, Slot, u64)>,
 }
 
-impl Held {
+impl HeldSet {
     pub(super) fn len(&self) -> u64 {
         self.messages.len() as u64
     }
@@ -52,35 +52,35 @@ impl Held {
         self.messages.is_empty()
     }
 
-    /// A message came. What was known of an earlier delivery of it is over. `extend`: its lease is to be extended so
-    /// often, beginning at that time.
+    /// Adds a message and revokes any earlier delivery of it. `extend` is the time of the first lease extension, and
+    /// the interval.
     pub(super) fn insert(&mut self, hold: Arc<Hold>, extend: Option<(Instant, Duration)>) {
-        let place = hold.place();
-        self.drop_one(place, Revoked::NotKept);
+        let position = hold.position();
+        self.drop_one(position, Revoked::NotKept);
         if let Some((at, _)) = extend {
-            self.extensions.insert((at, place.0, place.1));
+            self.extensions.insert((at, position.0, position.1));
         }
-        self.messages.insert(place, Entry { hold, decided: None, extend });
+        self.messages.insert(position, Entry { hold, decided: None, extend });
     }
 
     /// Whether exactly this delivery is held.
     pub(super) fn holds(&self, hold: &Arc<Hold>) -> bool {
-        self.messages.get(&hold.place()).is_some_and(|entry| Arc::ptr_eq(&entry.hold, hold))
+        self.messages.get(&hold.position()).is_some_and(|entry| Arc::ptr_eq(&entry.hold, hold))
     }
 
-    /// Whether any delivery of it is held.
-    pub(super) fn holds_place(&self, place: (Slot, u64)) -> bool {
-        self.messages.contains_key(&place)
+    /// Whether any delivery of this offset is held.
+    pub(super) fn holds_position(&self, position: (Slot, u64)) -> bool {
+        self.messages.contains_key(&position)
     }
 
-    /// It is about to be done with, or given back.
-    pub(super) fn decide(&mut self, verb: Verb, hold: &Arc<Hold>) {
-        if let Some(entry) = self.messages.get_mut(&hold.place()) {
-            entry.decided = Some(verb);
+    /// Records that the message is being acked or nacked.
+    pub(super) fn decide(&mut self, kind: ActionKind, hold: &Arc<Hold>) {
+        if let Some(entry) = self.messages.get_mut(&hold.position()) {
+            entry.decided = Some(kind);
         }
     }
 
-    /// What was said about messages came to nothing.
+    /// Records that the ack or nack of `[from, to)` had no effect.
     pub(super) fn undecided(&mut self, slot: Slot, from: u64, to: u64) {
         if from < to {
             let entries = self.messages.range_mut((slot, from)..(slot, to));
@@ -88,13 +88,13 @@ impl Held {
         }
     }
 
-    /// Acks everything that the application has of a partition up to and including this offset, and has said
-    /// nothing about: in order, neighbours that were delivered alike as one run.
+    /// Marks as acked every message up to and including `offset` that the application has received and not yet acked or
+    /// nacked. Returns them in order, merging consecutive offsets with the same epochs and delivery time.
     pub(super) fn ack_up_to(&mut self, slot: Slot, offset: u64) -> Vec<Run> {
         let mut runs: Vec<Run> = Vec::new();
         let entries = self.messages.range_mut((slot, 0)..=(slot, offset)).map(|(_, entry)| entry);
         for entry in entries.filter(|entry| entry.hold.is_given() && entry.decided.is_none()) {
-            entry.decided = Some(Verb::Ack);
+            entry.decided = Some(ActionKind::Ack);
             let hold = &entry.hold;
             let alike = |run: &&mut Run| {
                 (run.to, run.deliver_at_ms, run.epochs) == (hold.offset, hold.deliver_at_ms, hold.epochs)
@@ -107,27 +107,27 @@ impl Held {
         runs
     }
 
-    /// They are done with.
+    /// Removes `[from, to)` as settled.
     pub(super) fn settle(&mut self, slot: Slot, from: u64, to: u64) {
         self.revoke_range(slot, from, to, Revoked::Settled);
     }
 
-    /// Everything of a partition is this consumer's no longer.
+    /// Revokes all messages of a partition.
     pub(super) fn revoke_all(&mut self, slot: Slot, why: Revoked) {
         self.revoke_range(slot, 0, u64::MAX, why);
     }
 
-    /// So is everything of a partition from an offset up to, not including, another.
+    /// Revokes `[from, to)` of a partition.
     pub(super) fn revoke_range(&mut self, slot: Slot, from: u64, to: u64, why: Revoked) {
         if from >= to {
             return;
         }
         let all: Vec<(Slot, u64)> =
-            self.messages.range((slot, from)..(slot, to)).map(|(place, _)| *place).collect();
-        all.into_iter().for_each(|place| self.drop_one(place, why));
+            self.messages.range((slot, from)..(slot, to)).map(|(position, _)| *position).collect();
+        all.into_iter().for_each(|position| self.drop_one(position, why));
     }
 
-    /// What is held, by partition and seek epoch, as ranges: what the next stream begins with.
+    /// The held ranges by partition and seek epoch, which a new stream reports when it opens.
     pub(super) fn ranges(&self) -> BTreeMap<(Slot, u64), Vec<DeliveredRange>> {
         let mut held: BTreeMap<(Slot, u64), Vec<DeliveredRange>> = BTreeMap::new();
         for ((slot, offset), entry) in &self.messages {
@@ -137,12 +137,12 @@ impl Held {
         held
     }
 
-    /// When a lease is to be extended next.
+    /// When the next lease extension is due.
     pub(super) fn next_extension(&self) -> Option<Instant> {
         self.extensions.first().map(|(at, ..)| *at)
     }
 
-    /// Whose lease is to be extended now, at most so many. Each is due again after its time.
+    /// Returns up to `max` messages whose lease extension is due, and schedules their next one.
     pub(super) fn extend(&mut self, now: Instant, max: usize) -> Vec<Arc<Hold>> {
         let mut due = Vec::new();
         while due.len() < max
@@ -154,24 +154,24 @@ impl Held {
             let Some((next, every)) = &mut entry.extend else { continue };
             *next = now + *every;
             self.extensions.insert((*next, slot, offset));
-            if entry.decided != Some(Verb::Nack) {
+            if entry.decided != Some(ActionKind::Nack) {
                 due.push(entry.hold.clone());
             }
         }
         due
     }
 
-    fn drop_one(&mut self, place: (Slot, u64), why: Revoked) {
-        if let Some(entry) = self.messages.remove(&place) {
+    fn drop_one(&mut self, position: (Slot, u64), why: Revoked) {
+        if let Some(entry) = self.messages.remove(&position) {
             entry.hold.revoke(why);
             if let Some((at, _)) = entry.extend {
-                self.extensions.remove(&(at, place.0, place.1));
+                self.extensions.remove(&(at, position.0, position.1));
             }
         }
     }
 }
 
-/// Adds messages above all that are there.
+/// Appends a range above all existing ones, merging it with the last if possible.
 pub(super) fn push(ranges: &mut Vec<DeliveredRange>, from: u64, to: u64, deliver_at_ms: u64) {
     match ranges.last_mut() {
         Some(last) if last.to == from && last.deliver_at_ms == deliver_at_ms => last.to = to,
@@ -184,8 +184,8 @@ mod tests {
     use super::super::hold::Epochs;
     use super::*;
 
-    fn held(offsets: &[u64]) -> (Held, Vec<Arc<Hold>>) {
-        let mut held = Held::default();
+    fn held(offsets: &[u64]) -> (HeldSet, Vec<Arc<Hold>>) {
+        let mut held = HeldSet::default();
         let holds: Vec<_> = offsets
             .iter()
             .map(|offset| Arc::new(Hold::new(Slot(1), *offset, *offset / 12, Epochs::default())))
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_is_named_as_ranges() {
+    fn held_messages_merge_into_ranges() {
         let (mut held, holds) = held(&[3, 4, 5, 9, 11, 12]);
         held.settle(Slot(1), 4, 5);
         held.revoke_range(Slot(1), 9, 10, Revoked::NotKept);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_comes_again_ends_its_earlier_delivery() {
+    fn redelivery_revokes_earlier_delivery() {
         let (mut held, holds) = held(&[7]);
         assert!(holds[0].give());
         let again = Arc::new(Hold::new(Slot(1), 7, 0, Epochs { dispatch: 2, ..Epochs::default() }));
@@ -217,14 +217,14 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_application_has_is_meant_by_everything_below() {
+    fn cumulative_ack_covers_only_received_messages() {
         let (mut held, holds) = held(&[1, 2, 3, 4]);
         for at in [0, 1, 3] {
             assert!(holds[at].give());
         }
-        held.decide(Verb::Nack, &holds[0]);
+        held.decide(ActionKind::Nack, &holds[0]);
         let below =
-            |held: &mut Held| held.ack_up_to(Slot(1), 3).iter().map(|run| (run.from, run.to)).collect();
+            |held: &mut HeldSet| held.ack_up_to(Slot(1), 3).iter().map(|run| (run.from, run.to)).collect();
         let first: Vec<(u64, u64)> = below(&mut held);
         assert_eq!(first, [(2, 3)]);
         let again: Vec<(u64, u64)> = below(&mut held);
@@ -237,8 +237,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn leases_are_extended_again_and_again_until_settled() {
-        let (mut held, now, every) = (Held::default(), Instant::now(), Duration::from_secs(10));
+    async fn lease_extension_repeats_until_settled() {
+        let (mut held, now, every) = (HeldSet::default(), Instant::now(), Duration::from_secs(10));
         for offset in [1, 2] {
             let hold = Arc::new(Hold::new(Slot(1), offset, 0, Epochs::default()));
             held.insert(hold, Some((now + every, every)));

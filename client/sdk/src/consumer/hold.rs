@@ -1,4 +1,4 @@
-//! One message in the hands of this consumer, as the application and the stream's task both see it.
+//! The state of one held message, shared by the application and the stream task.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
@@ -6,18 +6,18 @@ use meridian_proto::v1::{DeliveryEpochs, ErrorReason, Failure};
 
 use crate::Error;
 
-/// A partition, by the order in which the consumer came to know it. Stays the same when the stream changes.
+/// A partition's index in order of discovery. It stays the same across streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Slot(pub(super) u32);
 
-/// Under which circumstances a message was delivered; whatever is said about it gives them back.
+/// The epochs under which a message was delivered. Acks, nacks and extensions carry them back to the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epochs {
-    /// The log index with which the leader began to dispatch. Leases end with it.
+    /// The log index at which the leader began to dispatch. Leases end when it changes.
     pub dispatch: u64,
-    /// Exclusive and failover: rises with each owner. 0: there are no owners.
+    /// Increases with each new owner of an exclusive or failover partition. It is 0 for the other kinds.
     pub owner: u64,
-    /// Rises with each seek.
+    /// Increases with each seek.
     pub seek: u64,
 }
 
@@ -32,19 +32,19 @@ impl Epochs {
     }
 }
 
-/// Why a message is this consumer's no longer.
+/// Why a consumer no longer holds a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Revoked {
-    /// Its lease ended, which counts as an attempt.
+    /// The lease expired, which counts as a failed attempt.
     LeaseEnded = 1,
-    /// It is settled.
+    /// The message is settled.
     Settled = 2,
-    /// The subscription goes on elsewhere.
+    /// A seek moved the subscription.
     Sought = 3,
-    /// Retention removed it.
+    /// Retention removed the message.
     Trimmed = 4,
-    /// It is, or will be, given to others: the partition has changed hands.
+    /// The message was released for redelivery, for example because the partition has a new owner.
     NotKept = 5,
 }
 
@@ -54,20 +54,20 @@ impl Revoked {
         all.into_iter().find(|why| *why as u8 == number)
     }
 
-    /// As a node would refuse what is said about the message.
+    /// The error that a node would return for an ack of this message.
     pub(super) fn refusal(self) -> Error {
         let (reason, why) = match self {
-            Self::LeaseEnded => (ErrorReason::LeaseEnded, "its lease has ended"),
-            Self::Settled => (ErrorReason::NotHeld, "it is settled already"),
-            Self::Sought => (ErrorReason::StaleDelivery, "the subscription goes on elsewhere"),
-            Self::Trimmed => (ErrorReason::NotHeld, "retention has removed it"),
-            Self::NotKept => (ErrorReason::NotHeld, "it is given to others"),
+            Self::LeaseEnded => (ErrorReason::LeaseEnded, "the lease on the message has expired"),
+            Self::Settled => (ErrorReason::NotHeld, "the message is already settled"),
+            Self::Sought => (ErrorReason::StaleDelivery, "the message was revoked by a seek"),
+            Self::Trimmed => (ErrorReason::NotHeld, "the message was removed by retention"),
+            Self::NotKept => (ErrorReason::NotHeld, "this consumer no longer holds the message"),
         };
         Failure::new(reason, why).into()
     }
 
-    /// What a refusal says about the message, if anything.
-    pub(super) fn told_by(reason: ErrorReason) -> Option<Self> {
+    /// The revocation that a rejection implies, if any.
+    pub(super) fn implied_by(reason: ErrorReason) -> Option<Self> {
         match reason {
             ErrorReason::LeaseEnded => Some(Self::LeaseEnded),
             ErrorReason::StaleDelivery => Some(Self::Sought),
@@ -77,17 +77,17 @@ impl Revoked {
     }
 }
 
-/// One message in hand.
+/// One held message.
 #[derive(Debug)]
 pub(super) struct Hold {
     pub(super) slot: Slot,
     pub(super) offset: u64,
-    /// 0: it was not delayed.
+    /// 0 if the message was not delayed.
     pub(super) deliver_at_ms: u64,
     pub(super) epochs: Epochs,
-    /// The application has it.
+    /// Whether the application has received it.
     given: AtomicBool,
-    /// 0: held.
+    /// 0 while it is held, and the [`Revoked`] discriminant afterwards.
     lost: AtomicU8,
 }
 
@@ -97,11 +97,11 @@ impl Hold {
         Self { slot, offset, deliver_at_ms, epochs, given, lost }
     }
 
-    pub(super) fn place(&self) -> (Slot, u64) {
+    pub(super) fn position(&self) -> (Slot, u64) {
         (self.slot, self.offset)
     }
 
-    /// The application has it from now on. `false`: it is held no longer.
+    /// Marks the message as received by the application. Returns `false` if it has been revoked.
     pub(super) fn give(&self) -> bool {
         self.given.store(true, Ordering::Release);
         self.revoked().is_none()
@@ -111,7 +111,7 @@ impl Hold {
         self.given.load(Ordering::Acquire)
     }
 
-    /// The first reason stands.
+    /// Revokes the message. The first reason is kept.
     pub(super) fn revoke(&self, why: Revoked) {
         let _ = self.lost.compare_exchange(0, why as u8, Ordering::AcqRel, Ordering::Acquire);
     }

@@ -1,10 +1,10 @@
-//! Consuming: each message of a subscription until it is acked, whatever breaks on the way.
+//! Consumes subscriptions, which deliver each message at least once until it is settled.
 //!
-//! A consumer's stream ends at any node, which attaches it to the leaders of the partitions. When the stream breaks,
-//! the consumer goes to another node and says what it holds, so that nothing is delivered to somebody else that is
-//! still being worked on. Acks that were not confirmed are sent again; what was given to others meanwhile is known by
-//! [`Delivery::is_revoked`] or by the refusal of its ack. A message may be delivered more than once; one whose ack was
-//! confirmed is not.
+//! A [`Consumer`] opens a stream to any node, which attaches it to the partition leaders. If the stream breaks, the
+//! consumer reconnects to another node and reports the messages that it holds, so that they are not redelivered while
+//! they are being processed, and resends unconfirmed acks. If a message went to another consumer meanwhile,
+//! [`Delivery::is_revoked`] or the rejection of its ack says so. A message may be delivered more than once, but not
+//! after its ack was confirmed.
 //!
 //! ```no_run
 //! # async fn demo(client: meridian_sdk::Client) -> Result<(), meridian_sdk::Error> {
@@ -21,21 +21,21 @@
 //! # }
 //! ```
 
-mod book;
 mod builder;
-mod claims;
 mod credit;
 mod decode;
 mod delivery;
-mod fate;
 mod held;
 mod hold;
-mod ledger;
-mod link;
+mod in_flight;
+mod outbox;
 mod pull;
 mod settings;
 mod settler;
+mod settling;
 mod sources;
+mod state;
+mod stream;
 mod task;
 
 use std::pin::Pin;
@@ -49,32 +49,34 @@ use tokio::time::Instant;
 
 pub use builder::ConsumerBuilder;
 pub use delivery::Delivery;
-pub use fate::Settling;
 pub use hold::{Epochs, Revoked};
 pub use pull::Pulled;
 pub use settings::{Kind, RedeliveryBackoff, TakeOver};
 pub use settler::Settler;
+pub use settling::Settling;
 pub use sources::Lag;
 
 use crate::{Error, Start};
 use credit::Amount;
-use ledger::Desk;
+use state::SharedState;
 
-/// Messages that are taken before the ledger is told: credit is granted in large steps anyway.
+/// How many messages are taken before the shared state is updated. Credit is granted in large steps anyway.
 const TAKEN_MAX: u64 = 64;
 
-/// Consumes a subscription. Also a [`Stream`].
+/// Receives the messages of a subscription. It also implements [`Stream`].
 ///
-/// Dropping it ends its stream as [`Consumer::close`] does, in the background, for as long as the runtime lives.
+/// Dropping it closes it like [`Consumer::close`], in the background, for as long as the runtime lives.
 ///
-/// Errors: a partition that cannot go on yields one error, and the others go on; when nothing can go on, the error is
-/// followed by the end.
+/// # Errors
+///
+/// A partition that fails permanently yields one error while the others continue. If the whole consumer fails, it
+/// yields the error and then ends.
 pub struct Consumer {
     settler: Settler,
     waiting: mpsc::UnboundedReceiver<Result<Vec<Delivery>, Error>>,
-    /// What came together and was not taken.
+    /// The remaining messages of the current response.
     block: std::vec::IntoIter<Delivery>,
-    /// Taken since the ledger was told.
+    /// Messages taken since the shared state was last updated.
     taken: Amount,
     task: Option<JoinHandle<()>>,
     consumer_id: [u8; 16],
@@ -83,85 +85,89 @@ pub struct Consumer {
 
 impl Consumer {
     fn new(
-        desk: Arc<Desk>,
+        shared_state: Arc<SharedState>,
         waiting: mpsc::UnboundedReceiver<Result<Vec<Delivery>, Error>>,
         task: JoinHandle<()>,
         consumer_id: [u8; 16],
     ) -> Self {
-        let (settler, block, taken) = (Settler::new(desk), Vec::new().into_iter(), Amount::default());
+        let (settler, block, taken) = (Settler::new(shared_state), Vec::new().into_iter(), Amount::default());
         Self { settler, waiting, block, taken, task: Some(task), consumer_id, missed: 0 }
     }
 
-    /// The next message; `None` after the end. Messages that were lost while they waited here are left out.
-    /// Cancellation safe.
+    /// Returns the next message, or `None` once the consumer has ended. Messages that were revoked while in the
+    /// prefetch queue are skipped. Cancellation safe.
     pub async fn next(&mut self) -> Option<Result<Delivery, Error>> {
         StreamExt::next(self).await
     }
 
-    /// The message is done. See [`Settler::ack`].
+    /// Acknowledges the message. See [`Settler::ack`].
     pub fn ack(&self, delivery: &Delivery) -> Settling {
         self.settler.ack(delivery)
     }
 
-    /// So is everything before it. See [`Settler::ack_cumulative`].
+    /// Acknowledges the message and all earlier ones of its partition. See [`Settler::ack_cumulative`].
     pub fn ack_cumulative(&self, delivery: &Delivery) -> Settling {
         self.settler.ack_cumulative(delivery)
     }
 
-    /// The message was not done. See [`Settler::nack`].
+    /// Requests redelivery of the message. See [`Settler::nack`].
     pub fn nack(&self, delivery: &Delivery) -> Settling {
         self.settler.nack(delivery)
     }
 
-    /// The message takes longer. See [`Settler::extend`].
+    /// Renews the message's lease. See [`Settler::extend`].
     pub fn extend(&self, delivery: &Delivery) -> Settling {
         self.settler.extend(delivery)
     }
 
-    /// What says these things from other tasks.
+    /// Returns a handle with which other tasks can ack, nack and extend.
     pub fn settler(&self) -> Settler {
         self.settler.clone()
     }
 
-    /// The subscription goes on elsewhere, for all its consumers, in every partition of this one. What is held is
-    /// revoked. Not repeated when its answer is lost: then it is [`Error::Indeterminate`].
+    /// Moves the subscription to `to` in all partitions of this consumer. This affects all consumers of the
+    /// subscription and revokes the messages that they hold.
+    ///
+    /// If the response is lost, the seek is not retried and fails with [`Error::Indeterminate`].
     pub fn seek(&self, to: Start) -> Settling {
         self.settler.seek(None, to)
     }
 
-    /// As [`Consumer::seek`], in one partition of a topic, named as deliveries name it.
+    /// Like [`Consumer::seek`], for one partition. `topic` must be the full resource name, as in a [`Delivery`].
     pub fn seek_partition(&self, topic: &str, partition: u32, to: Start) -> Settling {
         self.settler.seek(Some((topic, partition)), to)
     }
 
-    /// No more messages come; resolves when those that are held are settled, and [`Consumer::next`] ends. Messages that
-    /// wait here are held: go on taking and settling them.
+    /// Stops further deliveries. The future resolves when all held messages are settled, and [`Consumer::next`] then
+    /// ends. Prefetched messages count as held, so keep receiving and settling them.
     pub fn drain(&self) -> Settling {
         self.settler.drain()
     }
 
-    /// How far the subscription is behind, in each partition that a node spoke of, as it said last.
+    /// Returns the subscription's backlog in each partition, as last reported by the node.
     pub fn lag(&self) -> Vec<Lag> {
         self.settler.lag()
     }
 
-    /// When a node last said something: from then on this consumer may count as gone.
+    /// Returns when the last response from a node arrived. The cluster may have considered this consumer gone since
+    /// then.
     pub fn last_heard(&self) -> Instant {
         self.settler.last_heard()
     }
 
-    /// Messages that were lost while they waited here: delivered as far as nodes know, never seen by the application.
+    /// Returns the number of messages that were revoked while in the prefetch queue. The nodes count them as delivered,
+    /// but the application never saw them.
     pub fn missed(&self) -> u64 {
         self.missed
     }
 
-    /// Who this consumer is, for nodes.
+    /// Returns the id by which nodes recognize this consumer.
     pub fn consumer_id(&self) -> [u8; 16] {
         self.consumer_id
     }
 
-    /// Waits, bounded, for the answers to what was said, and leaves: what is held is given to others at once, and that is
-    /// no attempt.
+    /// Waits a bounded time for outstanding acks and other requests, then closes the consumer. The messages that it
+    /// still holds are released at once, without counting as failed attempts.
     pub async fn close(mut self) {
         self.settler.close();
         if let Some(task) = self.task.take() {

@@ -1,4 +1,4 @@
-//! Consuming by single calls, for those who keep no stream: shell scripts, functions that are started for a message.
+//! Consumes with unary calls, for callers that keep no stream open, such as scripts and short-lived functions.
 
 use std::time::Duration;
 
@@ -12,37 +12,40 @@ use crate::call::{Call, Repeat};
 use crate::metadata::log_id;
 use crate::{Client, Error};
 
-/// A message that was pulled. It is this client's until its lease ends, whoever knows its id.
+/// A message returned by [`Client::pull`]. Until its lease expires, anyone who has its `ack_id` can settle it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pulled {
-    /// What acks and refuses it.
+    /// The id to pass to [`Client::acknowledge`], [`Client::refuse`] or [`Client::extend`].
     pub ack_id: Bytes,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// Its position.
+    /// The offset in the partition.
     pub offset: Offset,
-    /// When the leader appended it.
+    /// When the leader appended the message.
     pub appended_at: UnixMs,
-    /// Who sent it; nil: nobody in particular.
+    /// The id of the producer, or nil if the message was published without one.
     pub producer: ProducerId,
-    /// Its key.
+    /// The key, if any.
     pub key: Option<Bytes>,
-    /// Small named values.
+    /// The properties, as pairs of name and value.
     pub properties: Vec<(String, Bytes)>,
-    /// What the application sent.
+    /// The payload.
     pub body: Bytes,
-    /// From 1: one more than have failed.
+    /// The delivery attempt: 1 plus the number of failed attempts.
     pub attempt: u32,
-    /// When its lease ends, by the node's clock.
+    /// When the lease expires unless it is extended, by the node's clock.
     pub lease_until: UnixMs,
 }
 
 impl Client {
-    /// Some messages of a subscription that exists: what is there, or what comes within `wait` (at most 30 s).
-    /// `partition`: only of this one. What is not acked before its lease ends is delivered again.
+    /// Pulls up to `messages_max` messages from an existing subscription, waiting up to `wait` (at most 30 s) if none
+    /// is available. `partition` restricts the call to one partition. Messages not acked within their lease are
+    /// redelivered.
     ///
-    /// Errors: `NOT_FOUND` for an unknown topic or subscription; [`Error::Indeterminate`] where the answer is lost:
-    /// what was in it is delivered again when its leases end.
+    /// # Errors
+    ///
+    /// `NOT_FOUND` for an unknown topic or subscription. [`Error::Indeterminate`] if the response is lost; its messages
+    /// are redelivered when their leases expire.
     pub async fn pull(
         &self,
         topic: &str,
@@ -51,12 +54,13 @@ impl Client {
         wait: Duration,
         partition: Option<u32>,
     ) -> Result<Vec<Pulled>, Error> {
+        let what = format!("pull from subscription {subscription} of {topic}");
         let wait_ms_max = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         let (topic, subscription) = (topic.to_string(), subscription.to_string());
         let request = PullRequest { topic, subscription, messages_max, wait_ms_max, partition };
-        let usual = self.shared.usual("pull", None);
-        let (patience, timeout) = (usual.patience + wait, usual.timeout + wait);
-        let call = Call { patience, timeout, repeat: Repeat::Unsafe, ..usual };
+        let usual = self.shared.usual(&what, None);
+        let (attempt_timeout, timeout) = (usual.attempt_timeout + wait, usual.timeout + wait);
+        let call = Call { attempt_timeout, timeout, repeat: Repeat::Unsafe, ..usual };
         let response = self.shared.call_as(call, |channel| {
             let request = request.clone();
             let mut client =
@@ -66,45 +70,53 @@ impl Client {
         response.await?.messages.into_iter().map(pulled).collect()
     }
 
-    /// Acks what was pulled, and returns when that is durable: for each id, in order, whether it is. Repeating an ack
-    /// succeeds. An id that was pulled from another topic or subscription is refused as `INVALID_ARGUMENT`.
+    /// Acks pulled messages and waits until the acks are durable. Returns one result per id, in order.
     ///
-    /// Errors: `NOT_FOUND` for an unknown topic or subscription; then nothing is acked.
+    /// Repeating an ack succeeds. An id from another topic or subscription fails with `INVALID_ARGUMENT`.
+    ///
+    /// # Errors
+    ///
+    /// `NOT_FOUND` for an unknown topic or subscription, in which case nothing is acked.
     pub async fn acknowledge(
         &self,
         topic: &str,
         subscription: &str,
         ack_ids: Vec<Bytes>,
     ) -> Result<Vec<Result<(), Error>>, Error> {
+        let what = format!("ack in subscription {subscription} of {topic}");
         let count = ack_ids.len();
         let (topic, subscription) = (topic.to_string(), subscription.to_string());
         let request = AcknowledgeRequest { topic, subscription, ack_ids };
-        let response = self.shared.call("acknowledge", |channel| {
+        let response = self.shared.call(&what, |channel| {
             let request = request.clone();
             async move { SubscribeServiceClient::new(channel).acknowledge(request).await }.boxed()
         });
         Ok(outcomes(count, response.await?.refused))
     }
 
-    /// Refuses what was pulled: it is delivered again after the backoff, and an attempt has failed. For each id, in
-    /// order, whether that is so. Not repeated when the answer is lost: then it is [`Error::Indeterminate`].
+    /// Nacks pulled messages, which counts as a failed attempt and redelivers them after the backoff. Returns one
+    /// result per id, in order.
+    ///
+    /// If the response is lost, the call is not retried and fails with [`Error::Indeterminate`].
     pub async fn refuse(
         &self,
         topic: &str,
         subscription: &str,
         ack_ids: Vec<Bytes>,
     ) -> Result<Vec<Result<(), Error>>, Error> {
-        self.modify_deadline("refuse", topic, subscription, ack_ids, true).await
+        let what = format!("nack in subscription {subscription} of {topic}");
+        self.modify_deadline(&what, topic, subscription, ack_ids, true).await
     }
 
-    /// Begins the leases of what was pulled anew. For each id, in order, whether that is so.
+    /// Renews the leases of pulled messages. Returns one result per id, in order.
     pub async fn extend(
         &self,
         topic: &str,
         subscription: &str,
         ack_ids: Vec<Bytes>,
     ) -> Result<Vec<Result<(), Error>>, Error> {
-        self.modify_deadline("extend", topic, subscription, ack_ids, false).await
+        let what = format!("extend leases in subscription {subscription} of {topic}");
+        self.modify_deadline(&what, topic, subscription, ack_ids, false).await
     }
 
     async fn modify_deadline(
@@ -129,15 +141,17 @@ impl Client {
 }
 
 fn outcomes(count: usize, mut refused: std::collections::BTreeMap<u32, Failure>) -> Vec<Result<(), Error>> {
-    let places = 0..u32::try_from(count).unwrap_or(u32::MAX);
-    places.map(|place| refused.remove(&place).map_or(Ok(()), |failure| Err(failure.into()))).collect()
+    let indices = 0..u32::try_from(count).unwrap_or(u32::MAX);
+    indices.map(|index| refused.remove(&index).map_or(Ok(()), |failure| Err(failure.into()))).collect()
 }
 
 fn pulled(pulled: PulledMessage) -> Result<Pulled, Error> {
     let PulledMessage { ack_id, partition, message } = pulled;
-    let delivered = message.ok_or_else(|| Error::nonsense("a pulled message without a message"))?;
-    let message =
-        delivered.message.ok_or_else(|| Error::nonsense("a delivered message without a message"))?;
+    let delivered =
+        message.ok_or_else(|| Error::internal("a pull response has an entry without a delivery"))?;
+    let message = delivered
+        .message
+        .ok_or_else(|| Error::internal("a pull response has a delivery without a message"))?;
     let mut properties: Vec<_> = message.properties.into_iter().collect();
     properties.sort_unstable();
     Ok(Pulled {

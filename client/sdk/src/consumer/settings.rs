@@ -1,4 +1,4 @@
-//! How a consumer behaves, and what it asks for.
+//! Consumer settings, their validation and their wire form.
 
 use std::time::Duration;
 
@@ -12,23 +12,24 @@ use meridian_proto::v1::{
 use super::credit::Amount;
 use crate::{Error, Start};
 
-/// Topics, or patterns of topics, that one consumer may name. Nodes take no more.
+/// Maximum topics or topic patterns per consumer, which is the limit that nodes accept.
 const TOPICS_MAX: usize = 256;
 
-/// Messages that a consumer may hold: the last frame may go beyond this, and nodes must take all when it comes back.
+/// Maximum held messages. It is below the nodes' limit because the last frame may overshoot, and a node must accept all
+/// held messages on a reconnect.
 const HELD_MAX: u64 = limits::KEPT_MESSAGES_MAX as u64 * 4 / 5;
 
-/// Who of a subscription's consumers gets which message.
+/// How a subscription distributes messages among its consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Kind {
-    /// One consumer gets everything; a second one is refused.
+    /// One consumer gets all messages. A second consumer is rejected.
     Exclusive,
-    /// One consumer of each partition gets everything; the others stand by, by priority.
+    /// Each partition goes to one consumer, chosen by priority. The others stand by.
     Failover,
     /// Each message goes to one of the consumers.
     #[default]
     Shared,
-    /// Each key goes to one of the consumers, and moves only after its earlier messages are settled.
+    /// Each key goes to one consumer, and moves to another only after its earlier messages are settled.
     KeyShared,
 }
 
@@ -49,29 +50,29 @@ impl Kind {
     }
 }
 
-/// What a consumer does where another region has the consumers of its subscription.
+/// What a consumer does if its replicated subscription is active in another region.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TakeOver {
-    /// Opening it fails with `ACTIVE_ELSEWHERE`, which names the region.
+    /// Opening fails with `ACTIVE_ELSEWHERE`, which names the active region.
     #[default]
     Never,
-    /// It takes over when it is opened: an application that moves to another region goes on there. One whose region loses
-    /// the subscription to another one ends, and does not take it back: that is for whoever opens it again to decide.
+    /// Opening makes the local region active, so that an application can continue after moving there. If another region
+    /// takes over later, the consumer ends and does not take the subscription back until it is opened again.
     WhenOpened,
 }
 
-/// How long a message that was refused waits before it is delivered again.
+/// How long a message waits for redelivery after a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RedeliveryBackoff {
-    /// After the first attempt.
+    /// The delay after the first failed attempt.
     pub first: Duration,
-    /// At most.
+    /// The maximum delay.
     pub most: Duration,
-    /// Doubled with each attempt; otherwise `first` is added each time.
+    /// Whether the delay doubles with each attempt. Otherwise it grows by `first`.
     pub doubles: bool,
 }
 
-/// The knobs of one consumer.
+/// The settings of one consumer.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
     pub(super) topics: Vec<String>,
@@ -126,10 +127,10 @@ impl Settings {
         }
     }
 
-    /// Refuses what the cluster would refuse anyway.
+    /// Rejects settings that the cluster would reject anyway.
     pub(super) fn check(&self) -> Result<(), Error> {
         if !(1..=TOPICS_MAX).contains(&self.topics.len()) {
-            let why = format!("name between 1 and {TOPICS_MAX} topics");
+            let why = format!("between 1 and {TOPICS_MAX} topics are required");
             return Err(Error::invalid("topics", why));
         }
         meridian_model::name::check("subscription", &self.subscription)
@@ -137,32 +138,32 @@ impl Settings {
         if self.batches && !self.kind.is_owned() {
             return Err(Error::invalid(
                 "batches",
-                "only exclusive and failover subscriptions have whole batches",
+                "only exclusive and failover subscriptions can deliver whole batches",
             ));
         }
         if !self.key_ranges.is_empty() && self.kind != Kind::KeyShared {
-            return Err(Error::invalid("key_ranges", "only key-shared subscriptions divide keys"));
+            return Err(Error::invalid("key_ranges", "only key-shared subscriptions have key ranges"));
         }
         if self.key_ranges.iter().any(|(first, last)| first > last) {
             return Err(Error::invalid("key_ranges", "a range ends before it begins"));
         }
         if self.queue.messages == 0 || self.queue.bytes == 0 || self.held_max == 0 {
-            return Err(Error::invalid("queue", "must have room for a message"));
+            return Err(Error::invalid("queue", "the queue limits and held_max must be greater than zero"));
         }
         if self.held_max > HELD_MAX {
-            return Err(Error::invalid("held_max", format!("the most is {HELD_MAX}")));
+            return Err(Error::invalid("held_max", format!("must be at most {HELD_MAX}")));
         }
         if self.retry_topic.is_some() && self.dead_letter_topic.is_none() && self.create {
-            let why = "what fails there too needs somewhere to go: say dead_letters as well";
+            let why = "a retry topic also needs a dead-letter topic; set dead_letters";
             return Err(Error::invalid("retry_topic", why));
         }
         if self.attempts_max == Some(0) {
-            return Err(Error::invalid("attempts_max", "must be above zero"));
+            return Err(Error::invalid("attempts_max", "must be greater than zero"));
         }
         Ok(())
     }
 
-    /// What a stream begins with, without what differs between streams.
+    /// Builds the request that opens a stream, except for the held messages and the credit.
     pub(super) fn open(&self, consumer_id: [u8; 16]) -> SubscribeOpen {
         let key_ranges = self.key_ranges.iter().map(|(first, last)| {
             let (first, last) = (u32::from(*first), u32::from(*last));
@@ -226,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_before_it_is_sent() {
+    fn invalid_settings_are_rejected_locally() {
         settings().check().expect("the defaults make sense");
         let wrong = [
             Settings { topics: Vec::new(), ..settings() },

@@ -1,98 +1,101 @@
-//! What an application says about its messages, from whichever task.
+//! A handle for acking, nacking and extending messages from any task.
 
 use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::claims::Verb;
 use super::credit::Amount;
 use super::delivery::Delivery;
-use super::fate::Settling;
-use super::ledger::{Desk, Ledger};
+use super::outbox::ActionKind;
 use super::settings::start_to_wire;
+use super::settling::Settling;
 use super::sources::Lag;
+use super::state::{ConsumerState, SharedState};
 use crate::Start;
 
-/// Acks and refuses messages of one consumer. Cheap to clone. What is said together travels together.
+/// Acks, nacks and extends the messages of one consumer. It is cheap to clone, and concurrent calls are coalesced into
+/// few requests.
 #[derive(Clone, Debug)]
 pub struct Settler {
-    desk: Arc<Desk>,
+    shared_state: Arc<SharedState>,
 }
 
 impl Settler {
-    pub(super) fn new(desk: Arc<Desk>) -> Self {
-        Self { desk }
+    pub(super) fn new(shared_state: Arc<SharedState>) -> Self {
+        Self { shared_state }
     }
 
-    /// The message is done: once this resolves it is not delivered again, to nobody, until a seek. An ack whose answer is
-    /// lost is repeated.
+    /// Acknowledges the message. Once the future resolves, no consumer of the subscription gets the message again,
+    /// except after a seek. The ack is resent if its response is lost.
     pub fn ack(&self, delivery: &Delivery) -> Settling {
-        self.say(Verb::Ack, delivery)
+        self.submit(ActionKind::Ack, delivery)
     }
 
-    /// The message is done, and so is everything of its partition before it that the application has taken and not
-    /// refused. Messages that still wait here are not meant, and what was acked before has its own answer.
+    /// Acknowledges the message and every earlier message of its partition that the application has received and not
+    /// nacked. Messages still in the prefetch queue are not included, and earlier acks keep their own results.
     pub fn ack_cumulative(&self, delivery: &Delivery) -> Settling {
-        self.told(|ledger| ledger.ack_up_to(&delivery.hold))
+        self.update(|state| state.ack_up_to(&delivery.hold))
     }
 
-    /// The message was not done: an attempt has failed, and it is delivered again after the backoff. Where the answer is
-    /// lost nobody knows whether the attempt counts: [`crate::Error::Indeterminate`]; it is delivered again all the same.
+    /// Reports a failed attempt, so that the message is redelivered after the backoff.
+    ///
+    /// If the response is lost, the future fails with [`crate::Error::Indeterminate`]: the attempt may or may not be
+    /// counted, but the message is redelivered either way.
     pub fn nack(&self, delivery: &Delivery) -> Settling {
-        self.say(Verb::Nack, delivery)
+        self.submit(ActionKind::Nack, delivery)
     }
 
-    /// The message takes longer: its lease begins anew.
+    /// Renews the message's lease for its full length.
     pub fn extend(&self, delivery: &Delivery) -> Settling {
-        self.say(Verb::Extend, delivery)
+        self.submit(ActionKind::Extend, delivery)
     }
 
-    fn say(&self, verb: Verb, delivery: &Delivery) -> Settling {
-        self.told(|ledger| ledger.say(verb, &delivery.hold))
+    fn submit(&self, kind: ActionKind, delivery: &Delivery) -> Settling {
+        self.update(|state| state.submit(kind, &delivery.hold))
     }
 
-    /// The stream's task is woken only for what it can send: not for each ack of many.
-    fn told(&self, say: impl FnOnce(&mut Ledger) -> Settling) -> Settling {
-        let mut ledger = self.desk.ledger.lock();
-        let settling = say(&mut ledger);
-        let news = ledger.has_news();
-        drop(ledger);
-        if news {
-            self.desk.news.notify_one();
+    /// Updates the state, and wakes the stream task only if it has something to send, not for every ack.
+    fn update(&self, submit: impl FnOnce(&mut ConsumerState) -> Settling) -> Settling {
+        let mut state = self.shared_state.state.lock();
+        let settling = submit(&mut state);
+        let wakeup = state.needs_wakeup();
+        drop(state);
+        if wakeup {
+            self.shared_state.wakeup.notify_one();
         }
         settling
     }
 
     pub(super) fn seek(&self, only: Option<(&str, u32)>, to: Start) -> Settling {
-        let settling = self.desk.ledger.lock().seek(only, start_to_wire(to));
-        self.desk.news.notify_one();
+        let settling = self.shared_state.state.lock().seek(only, start_to_wire(to));
+        self.shared_state.wakeup.notify_one();
         settling
     }
 
     pub(super) fn drain(&self) -> Settling {
-        let settling = self.desk.ledger.lock().drain();
-        self.desk.news.notify_one();
+        let settling = self.shared_state.state.lock().drain();
+        self.shared_state.wakeup.notify_one();
         settling
     }
 
     pub(super) fn close(&self) {
-        self.desk.ledger.lock().close();
-        self.desk.news.notify_one();
+        self.shared_state.state.lock().close();
+        self.shared_state.wakeup.notify_one();
     }
 
     pub(super) fn lag(&self) -> Vec<Lag> {
-        self.desk.ledger.lock().lag()
+        self.shared_state.state.lock().lag()
     }
 
     pub(super) fn last_heard(&self) -> Instant {
-        self.desk.ledger.lock().last_heard()
+        self.shared_state.state.lock().last_heard()
     }
 
-    /// The application has taken messages.
+    /// Records that the application has taken messages from the queue.
     pub(super) fn taken(&self, gone: Amount) {
-        let due = self.desk.ledger.lock().taken(gone);
+        let due = self.shared_state.state.lock().taken(gone);
         if due {
-            self.desk.news.notify_one();
+            self.shared_state.wakeup.notify_one();
         }
     }
 }

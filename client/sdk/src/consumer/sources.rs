@@ -1,4 +1,4 @@
-//! The partitions that messages come from, and what the present stream calls them.
+//! A consumer's partitions, and the numbers by which the current stream refers to them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use super::hold::Slot;
 use crate::Error;
 use crate::metadata::log_id;
 
-/// How far the subscription is behind in one partition.
+/// The backlog of a subscription in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lag {
     /// The topic's resource name.
     pub topic: Arc<str>,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// Messages that are not settled, those in consumers' hands included.
+    /// The number of unsettled messages, including those that consumers hold.
     pub backlog_messages: u64,
 }
 
@@ -32,24 +32,24 @@ pub(super) struct Source {
     backlog: Option<u64>,
 }
 
-/// What became of a partition that the node spoke of.
+/// The slot assigned to a partition that the node announced.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Named {
     pub(super) slot: Slot,
-    /// It has another history than before; this is what it was called then.
+    /// The partition's previous slot, if its log id has changed.
     pub(super) instead_of: Option<Slot>,
 }
 
-/// All of them.
+/// All partitions that the consumer knows.
 #[derive(Debug, Default)]
 pub(super) struct Sources {
     all: Vec<Source>,
-    by_place: BTreeMap<(Arc<str>, u32), Slot>,
+    by_partition: BTreeMap<(Arc<str>, u32), Slot>,
     by_wire: BTreeMap<u32, Slot>,
 }
 
 impl Sources {
-    /// A new stream: names are given anew, and nobody is there yet.
+    /// Starts a new stream: forgets the stream's numbers and detaches every partition.
     pub(super) fn begin(&mut self) {
         self.by_wire.clear();
         for source in &mut self.all {
@@ -60,45 +60,45 @@ impl Sources {
         }
     }
 
-    /// The node names a partition, or says that its state is another one.
-    pub(super) fn name(&mut self, told: &SubscribeSource) -> Result<Named, Error> {
-        let place = (Arc::<str>::from(told.topic.as_str()), told.partition);
-        let known = self.by_place.get(&place).copied();
-        let log = match (told.log_id.is_empty(), known) {
+    /// Applies the node's announcement of a partition, or of a change in its state.
+    pub(super) fn name(&mut self, reported: &SubscribeSource) -> Result<Named, Error> {
+        let key = (Arc::<str>::from(reported.topic.as_str()), reported.partition);
+        let known = self.by_partition.get(&key).copied();
+        let log = match (reported.log_id.is_empty(), known) {
             (true, Some(slot)) => self.get(slot).log,
             (true, None) => LogId::default(),
-            (false, _) => log_id(&told.log_id)?,
+            (false, _) => log_id(&reported.log_id)?,
         };
         let nobody = LogId::default();
         let same = |slot: &Slot| [log, nobody].contains(&self.get(*slot).log);
         let (slot, instead_of) = match known.filter(same) {
             Some(slot) => (slot, None),
-            None => (self.add(place, log)?, known),
+            None => (self.add(key, log)?, known),
         };
         let source = &mut self.all[slot.0 as usize];
-        (source.state, source.wire, source.log) = (told.state(), Some(told.source), log);
-        self.by_wire.insert(told.source, slot);
+        (source.state, source.wire, source.log) = (reported.state(), Some(reported.source), log);
+        self.by_wire.insert(reported.source, slot);
         Ok(Named { slot, instead_of })
     }
 
-    fn add(&mut self, place: (Arc<str>, u32), log: LogId) -> Result<Slot, Error> {
+    fn add(&mut self, key: (Arc<str>, u32), log: LogId) -> Result<Slot, Error> {
         if self.all.len() as u64 >= limits::GROUPS_MAX {
-            return Err(Error::nonsense("a node named more partitions than a region has"));
+            return Err(Error::internal("a node announced more partitions than a region can have"));
         }
         let slot = Slot(self.all.len() as u32);
-        let (topic, partition) = place.clone();
+        let (topic, partition) = key.clone();
         let state = SourceState::Unspecified;
         self.all.push(Source { topic, partition, log, state, wire: None, backlog: None });
-        self.by_place.insert(place, slot);
+        self.by_partition.insert(key, slot);
         Ok(slot)
     }
 
-    /// What the present stream calls so.
+    /// The partition that has this number on the current stream.
     pub(super) fn called(&self, wire: u32) -> Option<Slot> {
         self.by_wire.get(&wire).copied()
     }
 
-    /// What the present stream calls it, if it can be spoken to now.
+    /// The partition's number on the current stream, if it is attached.
     pub(super) fn wire(&self, slot: Slot) -> Option<u32> {
         let source = self.get(slot);
         source.wire.filter(|_| source.state == SourceState::Attached)
@@ -108,18 +108,18 @@ impl Sources {
         &self.all[slot.0 as usize]
     }
 
-    /// The partition of a topic.
+    /// Finds a partition by topic and number.
     pub(super) fn find(&self, topic: &str, partition: u32) -> Option<Slot> {
-        self.by_place.get(&(Arc::from(topic), partition)).copied()
+        self.by_partition.get(&(Arc::from(topic), partition)).copied()
     }
 
     pub(super) fn behind(&mut self, slot: Slot, backlog_messages: u64) {
         self.all[slot.0 as usize].backlog = Some(backlog_messages);
     }
 
-    /// What is known of how far the subscription is behind.
+    /// The last reported backlog of each partition.
     pub(super) fn lag(&self) -> Vec<Lag> {
-        let known = self.by_place.values().map(|slot| self.get(*slot));
+        let known = self.by_partition.values().map(|slot| self.get(*slot));
         let lag = known.filter_map(|source| {
             let backlog_messages = source.backlog?;
             Some(Lag { topic: source.topic.clone(), partition: source.partition, backlog_messages })
@@ -132,28 +132,28 @@ impl Sources {
 mod tests {
     use super::*;
 
-    fn told(source: u32, partition: u32, log: u8, state: SourceState) -> SubscribeSource {
+    fn reported(source: u32, partition: u32, log: u8, state: SourceState) -> SubscribeSource {
         let log_id = vec![log; 16].into();
         SubscribeSource { source, topic: "t".into(), partition, state: state.into(), log_id, failure: None }
     }
 
     #[test]
-    fn a_partition_keeps_its_slot_whatever_a_stream_calls_it() {
+    fn slot_is_stable_across_streams() {
         let mut sources = Sources::default();
-        let first = sources.name(&told(9, 0, 1, SourceState::Attached)).expect("named").slot;
+        let first = sources.name(&reported(9, 0, 1, SourceState::Attached)).expect("named").slot;
         assert_eq!((sources.called(9), sources.wire(first)), (Some(first), Some(9)));
         sources.begin();
         assert_eq!((sources.called(9), sources.wire(first)), (None, None));
-        assert_eq!(sources.name(&told(2, 0, 1, SourceState::Detached)).expect("named").slot, first);
+        assert_eq!(sources.name(&reported(2, 0, 1, SourceState::Detached)).expect("named").slot, first);
         assert_eq!((sources.called(2), sources.wire(first)), (Some(first), None), "it is away");
         assert_eq!(sources.find("t", 0), Some(first));
     }
 
     #[test]
-    fn another_history_is_another_partition() {
+    fn new_log_id_gets_new_slot() {
         let mut sources = Sources::default();
-        let first = sources.name(&told(1, 0, 1, SourceState::Attached)).expect("named").slot;
-        let second = sources.name(&told(1, 0, 2, SourceState::Attached)).expect("named");
+        let first = sources.name(&reported(1, 0, 1, SourceState::Attached)).expect("named").slot;
+        let second = sources.name(&reported(1, 0, 2, SourceState::Attached)).expect("named");
         assert_eq!(second.instead_of, Some(first));
         sources.behind(second.slot, 7);
         let lag: Vec<u64> = sources.lag().iter().map(|lag| lag.backlog_messages).collect();

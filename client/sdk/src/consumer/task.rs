@@ -1,4 +1,4 @@
-//! The task of a consumer: a stream to some node, and another one when it breaks.
+//! The consumer's background task, which keeps a stream open and reconnects when it breaks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,149 +8,151 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::Consumer;
-use super::ledger::{Desk, Ledger};
-use super::link::{End, Link};
 use super::settings::{Settings, TakeOver};
+use super::state::{ConsumerState, SharedState};
+use super::stream::{End, SubscribeStream};
 use crate::Error;
 use crate::admin::Admin;
 use crate::backoff::Backoff;
 use crate::channels::Channels;
 use crate::client::Shared;
 
-/// What all streams of a consumer have in common.
-pub(super) struct Plan {
+/// State shared by all streams of a consumer.
+pub(super) struct ConsumerContext {
     pub(super) shared: Arc<Shared>,
-    /// Connections of its own: a consumer that falls behind holds back nobody else.
+    /// The consumer's own connections, so that it delays nothing else when it falls behind.
     pub(super) channels: Channels,
     pub(super) settings: Settings,
     pub(super) consumer_id: [u8; 16],
-    /// How long a node may take to open a stream, and to answer what was said before the end.
+    /// The timeout for opening a stream, and for outstanding responses when closing.
     pub(super) opening_max: Duration,
 }
 
-/// Opens a consumer, at any node, and starts its task.
+/// Opens a consumer on any node and starts its task.
 pub(super) async fn open(shared: Arc<Shared>, settings: Settings) -> Result<Consumer, Error> {
     let (ready, waiting) = mpsc::unbounded_channel();
-    let ledger = Ledger::new(ready, settings.queue, settings.held_max, settings.extends, Instant::now());
-    let desk = Desk::new(ledger);
+    let state =
+        ConsumerState::new(ready, settings.queue, settings.held_max, settings.extends, Instant::now());
+    let shared_state = SharedState::new(state);
     let consumer_id = settings.consumer_id.unwrap_or_else(|| shared.random.bytes());
     let config = &shared.config;
     let opening_max = config.attempt_timeout.max(config.operation_timeout / 2);
     let channels = shared.channels.separate();
-    // Consumers of one application end at different nodes.
-    (0..shared.random.below(channels.all().len() as u64)).for_each(|_| channels.turn());
+    // Spread the consumers of one application over the nodes.
+    (0..shared.random.below(channels.all().len() as u64)).for_each(|_| channels.rotate());
     let deadline = Instant::now() + config.operation_timeout;
-    let plan = Plan { channels, settings, consumer_id, opening_max, shared };
+    let context = ConsumerContext { channels, settings, consumer_id, opening_max, shared };
     let mut backoff = Backoff::default();
-    let link = loop {
-        let address = plan.channels.anyone();
-        let error = match Link::open(&plan, &desk, &address).await {
-            Ok(link) => break link,
+    let stream = loop {
+        let address = context.channels.any_node();
+        let error = match SubscribeStream::open(&context, &shared_state, &address).await {
+            Ok(stream) => break stream,
             Err(error) => error,
         };
         if error.refusal() == Some(ErrorReason::ActiveElsewhere)
-            && plan.settings.take_over == TakeOver::WhenOpened
+            && context.settings.take_over == TakeOver::WhenOpened
             && Instant::now() < deadline
         {
-            take_over(&plan).await?;
+            take_over(&context).await?;
             continue;
         }
-        plan.channels.turn();
+        context.channels.rotate();
         let present = error.refusal() == Some(ErrorReason::ConsumerPresent);
-        let pause = backoff.next(retry_after(&error), &plan.shared.random);
-        if present || !is_passing(&error, 0) {
+        let pause = backoff.next(retry_after(&error), &context.shared.random);
+        if present || !is_transient(&error, 0) {
             return Err(error);
         }
         if Instant::now() + pause >= deadline {
-            return Err(too_long("subscribe", plan.shared.config.operation_timeout, error));
+            return Err(timed_out(&context.settings, context.shared.config.operation_timeout, error));
         }
         tokio::time::sleep(pause).await;
     };
-    let task = tokio::spawn(run(plan, desk.clone(), link));
-    Ok(Consumer::new(desk, waiting, task, consumer_id))
+    let task = tokio::spawn(run(context, shared_state.clone(), stream));
+    Ok(Consumer::new(shared_state, waiting, task, consumer_id))
 }
 
-/// Makes the region of this client the active one, for each topic that is named and shared.
-async fn take_over(plan: &Plan) -> Result<(), Error> {
-    let admin = Admin::new(Arc::clone(&plan.shared));
-    for topic in &plan.settings.topics {
-        let taken = admin.take_over_subscription(topic, &plan.settings.subscription).await;
+/// Makes this client's region the active one for the subscription on each of the topics.
+async fn take_over(context: &ConsumerContext) -> Result<(), Error> {
+    let admin = Admin::new(Arc::clone(&context.shared));
+    for topic in &context.settings.topics {
+        let taken = admin.take_over_subscription(topic, &context.settings.subscription).await;
         match taken {
             Ok(taken) => {
-                tracing::info!(topic, subscription = %plan.settings.subscription, epoch = taken.epoch, "took over");
+                let subscription = &context.settings.subscription;
+                tracing::info!(topic, %subscription, epoch = taken.epoch, "took over the subscription");
             }
-            // One of several topics may belong to this region alone.
+            // With several topics, the subscription may not be replicated on all of them.
             Err(error)
-                if error.refusal() == Some(ErrorReason::Conflict) && plan.settings.topics.len() > 1 => {}
+                if error.refusal() == Some(ErrorReason::Conflict) && context.settings.topics.len() > 1 => {}
             Err(error) => return Err(error),
         }
     }
     Ok(())
 }
 
-async fn run(plan: Plan, desk: Arc<Desk>, mut link: Link) {
-    let mut backoff = Backoff::brisk();
+async fn run(context: ConsumerContext, shared_state: Arc<SharedState>, mut stream: SubscribeStream) {
+    let mut backoff = Backoff::for_election();
     loop {
         let opened = Instant::now();
-        let error = match link.serve(&plan, &desk).await {
-            End::Done => return desk.ledger.lock().end(None),
+        let error = match stream.serve(&context, &shared_state).await {
+            End::Done => return shared_state.state.lock().end(None),
             End::Failed(error) => error,
         };
-        if opened.elapsed() > plan.shared.config.attempt_timeout {
+        if opened.elapsed() > context.shared.config.attempt_timeout {
             backoff.reset();
         }
-        desk.ledger.lock().broken();
-        link = match again(&plan, &desk, &mut backoff, error).await {
-            Ok(Some(link)) => link,
-            Ok(None) => return desk.ledger.lock().end(None),
-            Err(error) => return desk.ledger.lock().end(Some(error)),
+        shared_state.state.lock().broken();
+        stream = match reconnect(&context, &shared_state, &mut backoff, error).await {
+            Ok(Some(stream)) => stream,
+            Ok(None) => return shared_state.state.lock().end(None),
+            Err(error) => return shared_state.state.lock().end(Some(error)),
         };
     }
 }
 
-/// Another stream. `None`: the application wants none.
-async fn again(
-    plan: &Plan,
-    desk: &Desk,
+/// Opens a new stream. Returns `None` if the application has closed or drained the consumer.
+async fn reconnect(
+    context: &ConsumerContext,
+    shared_state: &SharedState,
     backoff: &mut Backoff,
     mut error: Error,
-) -> Result<Option<Link>, Error> {
+) -> Result<Option<SubscribeStream>, Error> {
     let broken = Instant::now();
     loop {
         let gone = {
-            let ledger = desk.ledger.lock();
-            ledger.is_drained() || (ledger.is_closing() && ledger.is_answered())
+            let state = shared_state.state.lock();
+            state.is_drained() || (state.is_closing() && state.is_answered())
         };
         if gone {
             return Ok(None);
         }
-        if !is_passing(&error, backoff.attempts()) {
+        if !is_transient(&error, backoff.attempts()) {
             return Err(error);
         }
-        let patience = match desk.ledger.lock().is_closing() {
-            true => plan.opening_max,
-            false => plan.settings.patience,
+        let patience = match shared_state.state.lock().is_closing() {
+            true => context.opening_max,
+            false => context.settings.patience,
         };
         if broken.elapsed() >= patience {
-            return Err(too_long("subscribe", patience, error));
+            return Err(timed_out(&context.settings, patience, error));
         }
-        let pause = backoff.next(retry_after(&error), &plan.shared.random);
-        tracing::debug!(subscription = %plan.settings.subscription, %error, ?pause, "subscribing again");
+        let pause = backoff.next(retry_after(&error), &context.shared.random);
+        tracing::debug!(subscription = %context.settings.subscription, %error, ?pause, "reconnecting consumer");
         tokio::time::sleep(pause).await;
-        plan.channels.turn();
-        let address = plan.channels.anyone();
-        match Link::open(plan, desk, &address).await {
-            Ok(link) => return Ok(Some(link)),
+        context.channels.rotate();
+        let address = context.channels.any_node();
+        match SubscribeStream::open(context, shared_state, &address).await {
+            Ok(stream) => return Ok(Some(stream)),
             Err(met) => {
-                desk.ledger.lock().broken();
+                shared_state.state.lock().broken();
                 error = met;
             }
         }
     }
 }
 
-/// Whether trying again can help. What was there may be unknown for a moment to a node that has just started.
-fn is_passing(error: &Error, attempts: u32) -> bool {
+/// Whether a retry can help. A node that has just started may briefly report `NOT_FOUND` for something that exists.
+fn is_transient(error: &Error, attempts: u32) -> bool {
     match error {
         Error::Refused(refused) => {
             refused.retryable
@@ -168,6 +170,7 @@ fn retry_after(error: &Error) -> Duration {
     }
 }
 
-fn too_long(what: &str, after: Duration, last: Error) -> Error {
-    Error::Timeout { what: what.into(), after, last: Some(Box::new(last)) }
+fn timed_out(settings: &Settings, after: Duration, last: Error) -> Error {
+    let what = format!("consume subscription {} of {}", settings.subscription, settings.topics.join(", "));
+    Error::Timeout { what, after, last: Some(Box::new(last)) }
 }

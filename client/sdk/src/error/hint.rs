@@ -1,4 +1,4 @@
-//! What to do next, for every error.
+//! The suggested next step for each error.
 
 use meridian_proto::v1::ErrorReason;
 
@@ -17,14 +17,14 @@ pub(super) fn of(error: &Error) -> String {
             None => "check with `meridian status` that a majority of the nodes is up, then try again".into(),
         },
         Error::Indeterminate { .. } => {
-            "it may have taken effect: look before doing it again, or accept that it may happen twice".into()
+            "it may have taken effect: check before retrying, or accept that it may be applied twice".into()
         }
         Error::Fenced { .. } => "make sure that only one process uses this producer name".into(),
         Error::Corrupt { .. } | Error::Gap { .. } => {
-            "read the same offsets from another replica and look at this node's disk and log".into()
+            "read the same offsets from another replica, and check this node's disk and log".into()
         }
-        Error::LogChanged { .. } => "begin again from the earliest offset of the new log".into(),
-        Error::Closed => "open another producer or consumer".into(),
+        Error::LogChanged { .. } => "restart from the earliest offset of the new log".into(),
+        Error::Closed => "open a new producer or consumer".into(),
     }
 }
 
@@ -33,54 +33,54 @@ fn of_reason(reason: ErrorReason) -> &'static str {
     match reason {
         InvalidArgument => "correct the named field",
         NotFound => "check the name with `meridian topic list`, or create it first",
-        AlreadyExists => "use it as it is, or choose another name",
-        Conflict => "look at its present state and decide anew",
-        Limit => "remove something that counts towards the named bound, or raise the bound",
-        NotEnoughNodes => "ask for fewer copies, add nodes, or undo the drain of another",
+        AlreadyExists => "use the existing resource, or choose another name",
+        Conflict => "check the resource's current state before trying again",
+        Limit => "remove something that counts towards the named limit, or raise the limit",
+        NotEnoughNodes => "use fewer replicas, add nodes, or undo the drain of another node",
         NotLeader | Unavailable => {
             "check with `meridian status` that a majority of the nodes is up, then try again"
         }
-        Indeterminate => "it may have taken effect: look before doing it again",
-        Throttled => "send less at once, or wait",
+        Indeterminate => "it may have taken effect: check before retrying",
+        Throttled => "reduce the request rate, or retry later",
         CorruptBatch => {
-            "the bytes were damaged on their way: publish again, and suspect the network or the memory"
+            "the batch was corrupted in transit: publish it again, and check the network and memory"
         }
         TooLarge => "send smaller messages",
         DelayTooLong => {
-            "deliver it earlier, or raise the bound with `meridian topic update TOPIC --delay-max`"
+            "use a shorter delay, or raise the limit with `meridian topic update TOPIC --delay-max`"
         }
         RegionNotReplicated => {
-            "leave the region out, or let the namespace replicate there with `meridian namespace regions`"
+            "omit the region, or replicate the namespace to it with `meridian namespace regions`"
         }
         ActiveElsewhere => {
             "consume in that region, or take over with `meridian subscription takeover TOPIC SUBSCRIPTION`"
         }
-        Unauthenticated => "send an `authorization` that the node knows",
+        Unauthenticated => "send an `authorization` header that the node accepts",
         WrongCluster => {
-            "check where the address leads; if the cluster was installed anew, restart the application or create a new client"
+            "check the address; if the cluster was reinstalled, restart the application or recreate the client"
         }
-        RegionLost => "it comes once that region is back: `meridian geo failback REGION`",
-        RegionOmitsHop => "name the region on the way too; `meridian geo route show` lists the ways",
-        OtherHome => "make the change in that region; `meridian geo home list` shows it",
+        RegionLost => "when that region is back, run `meridian geo failback REGION` and retry",
+        RegionOmitsHop => "include the relay region; `meridian geo route show` lists the routes",
+        OtherHome => "make the change in the home region, which `meridian geo home list` shows",
         SequenceGap | PartialOverlap => {
-            "two producers share an identity, or acknowledged data is gone: look at the node's log"
+            "two producers share an identity, or acknowledged data was lost: check the node's log"
         }
-        DuplicateBeyondWindow => "the message is stored already; do not send it again",
+        DuplicateBeyondWindow => "the message is already stored; do not send it again",
         UnknownProducer | TokenExpired => "open the producer again",
         StaleEpoch => "make sure that only one process uses this producer name",
-        TooManyProducers => "use fewer producers, or give them names and keep them",
+        TooManyProducers => "use fewer producers, or name and reuse them",
         TopicSealed => "the topic is being deleted: publish to another one",
-        DiskFull => "free space: shorten the retention, delete topics, or give the node more disk",
-        OutOfRange => "read from `earliest`, or look at the log's bounds first",
+        DiskFull => "free up space: shorten the retention, delete topics, or give the node more disk",
+        OutOfRange => "read from `earliest`, or check the log's start and end offsets first",
         ReplicaUnavailable => {
-            "choose a node that holds a copy (see `meridian topic describe`), or wait until it has caught up"
+            "choose a node that holds a replica (see `meridian topic describe`), or wait for it to catch up"
         }
         NotHeld | LeaseEnded | StaleDelivery => {
-            "nothing: it is delivered again, to this consumer or another; lengthen or extend leases if this is frequent"
+            "the message is redelivered unless it is settled; if this is frequent, lengthen or extend leases"
         }
-        OtherKind => "use the kind that the subscription has, or another subscription",
-        ConsumerPresent => "wait until the other consumer has gone, or use a failover or shared subscription",
-        Protocol | Internal | Unspecified => "look at the node's log; this should not happen",
+        OtherKind => "use the subscription's existing kind, or another subscription",
+        ConsumerPresent => "wait for the other consumer to leave, or use a failover or shared subscription",
+        Protocol | Internal | Unspecified => "this is unexpected: check the node's log",
     }
 }
 

@@ -1,4 +1,4 @@
-//! The one error type: what went wrong, whether a retry can help, what to do next.
+//! The SDK's error type.
 
 mod hint;
 mod refused;
@@ -11,111 +11,116 @@ use meridian_proto::v1::{ErrorReason, Failure};
 
 pub use refused::Refused;
 
-/// Why an operation of the client failed. Cheap to clone: one failure may end many deliveries.
+/// The error of every client operation. It can be cloned, because one failure may end many deliveries.
+///
+/// [`Error::retryable`] tells whether a retry can help, and [`Error::hint`] suggests what to do.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// An argument is wrong; nothing was sent.
+    /// An argument is invalid. Nothing was sent.
     #[error("{field}: {message}")]
     Invalid {
-        /// Which argument.
+        /// The name of the argument.
         field: &'static str,
         /// What is wrong with it.
         message: String,
     },
-    /// The cluster refused. For a message: it was not stored.
+    /// The cluster rejected the request. A published message was not stored, unless the reason is
+    /// `DUPLICATE_BEYOND_WINDOW`.
     #[error(transparent)]
     Refused(Box<Refused>),
-    /// None of the known nodes can be reached.
+    /// No known node is reachable.
     #[error("cannot connect to {}: {why}", addresses.join(", "))]
     Connect {
-        /// Whom the client tried.
+        /// The addresses that were tried.
         addresses: Vec<String>,
-        /// What the last of them met.
+        /// The error of the last attempt.
         why: String,
     },
-    /// No success in time. For a message: it was not stored and never will be.
-    #[error("{what}: no success within {}{}", human(*after), because(last))]
+    /// The operation did not succeed in time. A published message was not stored and never will be.
+    #[error("{what}: timed out after {}{}", human(*after), because(last))]
     Timeout {
-        /// What was tried.
+        /// The operation.
         what: String,
-        /// How long.
+        /// The timeout that expired.
         after: Duration,
-        /// What the last attempt met.
+        /// The error of the last attempt, if any.
         last: Option<Box<Error>>,
     },
-    /// The outcome is unknown: it may have taken effect, or do so shortly. For a message: whoever sends it
-    /// again may store it twice; whoever does not may lose it. Reading the end of the log tells.
+    /// The outcome is unknown: the operation may have taken effect, or may still do so.
+    ///
+    /// Publishing the message again may store it twice, and not doing so may lose it. Read the end of the log to find
+    /// out.
     #[error("{what}: the outcome is unknown{}", because(last))]
     Indeterminate {
-        /// What was tried.
+        /// The operation.
         what: String,
-        /// What the last attempt met.
+        /// The error of the last attempt, if any.
         last: Option<Box<Error>>,
     },
-    /// Another producer of the same name has taken over; this one can never write again.
-    #[error("producer {name:?} is fenced: another producer of this name has opened the topic")]
+    /// A newer producer with the same name has fenced this one, which can never write again.
+    #[error("producer {name:?} is fenced: a newer producer with this name has opened the topic")]
     Fenced {
         /// The producer's name.
         name: String,
-        /// The epoch in force, where known.
+        /// The current epoch of the name, if known.
         current_epoch: Option<u32>,
     },
-    /// Bytes that a node served are not the batch that was published.
+    /// A batch received from a node failed verification.
     #[error("{topic} partition {partition} offset {offset}: {source}")]
     Corrupt {
         /// The topic.
         topic: String,
-        /// The partition.
+        /// The partition number.
         partition: u32,
         /// The first offset of the batch.
         offset: Offset,
-        /// What is wrong with the bytes.
+        /// The verification error.
         source: BatchError,
     },
-    /// A node left offsets out without saying that retention removed them.
-    #[error("{topic} partition {partition}: offset {expected} should follow, {got} came")]
+    /// A node skipped offsets without reporting that retention removed them.
+    #[error("{topic} partition {partition}: expected offset {expected}, received {got}")]
     Gap {
         /// The topic.
         topic: String,
-        /// The partition.
+        /// The partition number.
         partition: u32,
-        /// The offset that follows what was read.
+        /// The next offset that the reader expected.
         expected: Offset,
-        /// The offset that came.
+        /// The offset that it received.
         got: Offset,
     },
-    /// The partition has another history than when the reading began: the topic was made anew or restored.
-    #[error("{topic} partition {partition}: its log was {was}, now it is {now}")]
+    /// The partition's log id changed during the read, because the topic was recreated or restored.
+    #[error("{topic} partition {partition}: its log was {was} and has been replaced by {now}")]
     LogChanged {
         /// The topic.
         topic: String,
-        /// The partition.
+        /// The partition number.
         partition: u32,
-        /// The history that was read.
+        /// The log id when the read began.
         was: LogId,
-        /// The history that is there now.
+        /// The current log id.
         now: LogId,
     },
-    /// The producer or consumer was closed before; nothing was sent.
-    #[error("it was closed before")]
+    /// The producer or consumer is closed. Nothing was sent.
+    #[error("the producer or consumer is closed")]
     Closed,
 }
 
 impl Error {
-    /// A wrong argument.
+    /// The error for an invalid argument.
     pub(crate) fn invalid(field: &'static str, message: impl ToString) -> Self {
         Error::Invalid { field, message: message.to_string() }
     }
 
-    /// A node's answer that does not make sense.
-    pub(crate) fn nonsense(message: impl Into<String>) -> Self {
+    /// The error for a malformed response or a violated invariant.
+    pub(crate) fn internal(message: impl Into<String>) -> Self {
         Failure::new(ErrorReason::Internal, message).into()
     }
 
-    /// A short, stable, upper-case name: the published reason where the cluster refused, otherwise one of
-    /// `INVALID_ARGUMENT`, `CONNECT`, `TIMEOUT`, `INDETERMINATE`, `STALE_EPOCH`, `CORRUPT_BATCH`, `GAP`,
-    /// `LOG_CHANGED`, `CLOSED`.
+    /// Returns a stable upper-case name for the error. For [`Error::Refused`] it is the cluster's reason; otherwise it
+    /// is one of `INVALID_ARGUMENT`, `CONNECT`, `TIMEOUT`, `INDETERMINATE`, `STALE_EPOCH`, `CORRUPT_BATCH`, `GAP`,
+    /// `LOG_CHANGED` and `CLOSED`.
     pub fn reason(&self) -> &'static str {
         match self {
             Error::Invalid { .. } => "INVALID_ARGUMENT",
@@ -131,8 +136,8 @@ impl Error {
         }
     }
 
-    /// Whether the same operation may succeed later without anybody changing it. An indeterminate publish is
-    /// not retryable: a second try may store the message twice.
+    /// Whether the same operation may succeed later, unchanged. An indeterminate publish is not retryable, because a
+    /// retry may store the message twice.
     pub fn retryable(&self) -> bool {
         match self {
             Error::Refused(refused) => refused.retryable,
@@ -141,7 +146,7 @@ impl Error {
         }
     }
 
-    /// Whether the cluster, rather than the request, is the trouble: not reachable, no leader, too slow.
+    /// Whether the cause is the cluster's availability and not the request: it is unreachable, leaderless or too slow.
     pub fn is_unavailable(&self) -> bool {
         match self {
             Error::Connect { .. } | Error::Timeout { .. } | Error::Indeterminate { .. } => true,
@@ -153,12 +158,12 @@ impl Error {
         }
     }
 
-    /// What the caller can do next, in one plain sentence.
+    /// Returns one sentence that suggests what to do next.
     pub fn hint(&self) -> String {
         hint::of(self)
     }
 
-    /// The published reason, where the cluster refused.
+    /// Returns the cluster's reason if this is [`Error::Refused`].
     pub fn refusal(&self) -> Option<ErrorReason> {
         match self {
             Error::Refused(refused) => Some(refused.reason),
@@ -174,7 +179,7 @@ impl From<Failure> for Error {
 }
 
 fn because(last: &Option<Box<Error>>) -> String {
-    last.as_ref().map_or_else(String::new, |error| format!(" (last: {error})"))
+    last.as_ref().map_or_else(String::new, |error| format!(" (last error: {error})"))
 }
 
 fn human(duration: Duration) -> String {

@@ -1,4 +1,4 @@
-//! A refusal by the cluster.
+//! A request that the cluster rejected.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,28 +7,28 @@ use std::time::Duration;
 use meridian_proto::failure::short_name;
 use meridian_proto::v1::{ErrorReason, Failure};
 
-/// What the cluster said when it refused.
+/// The details of a request that the cluster rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
-    /// The published reason.
+    /// The machine-readable reason.
     pub reason: ErrorReason,
-    /// In words.
+    /// The human-readable message.
     pub message: String,
     /// Whether the same request may succeed later.
     pub retryable: bool,
-    /// How long to wait before that. Zero: no hint.
+    /// How long to wait before a retry. Zero if the server gave no hint.
     pub retry_after: Duration,
-    /// Named details: `expected`, `current`, `node`, `address`, `field`.
+    /// Details by key, such as `expected`, `current`, `node`, `address` and `field`.
     pub metadata: BTreeMap<String, String>,
 }
 
 impl Refused {
-    /// The published reason without its prefix, such as `NOT_FOUND`.
+    /// Returns the name of the reason without its prefix, such as `NOT_FOUND`.
     pub fn reason_name(&self) -> &'static str {
         short_name(self.reason)
     }
 
-    /// A named detail as a number.
+    /// Parses a value of `metadata` as a number.
     pub fn number(&self, name: &str) -> Option<u64> {
         self.metadata.get(name).and_then(|value| value.parse().ok())
     }

@@ -1,4 +1,4 @@
-//! Setting up a producer.
+//! The producer builder.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::settings::Settings;
 use crate::Error;
 use crate::client::Shared;
 
-/// A producer before it is opened.
+/// Configures and opens a [`Producer`]. Created by [`Client::producer`](crate::Client::producer).
 #[must_use = "a producer is opened by `build`"]
 pub struct ProducerBuilder {
     shared: Arc<Shared>,
@@ -23,68 +23,74 @@ impl ProducerBuilder {
         Self { shared, topic, settings: Settings::default() }
     }
 
-    /// A name of its own: opening it fences every other producer of that name on this topic. Without a name a
-    /// producer is just as idempotent, but two of them never fence each other.
+    /// Names the producer. Opening it fences all earlier producers with that name on this topic.
+    ///
+    /// Unnamed producers, the default, are equally idempotent but never fence each other.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.settings.name = Some(name.into());
         self
     }
 
-    /// The compression of batches. Default: LZ4.
+    /// Sets the compression of batches. Default: LZ4.
     pub fn codec(mut self, codec: Codec) -> Self {
         self.settings.codec = codec;
         self
     }
 
-    /// The most raw bytes in a batch, before compression. Default 512 KiB.
+    /// Sets the maximum size of a batch in bytes, before compression. Default: 512 KiB.
     pub fn batch_bytes_max(mut self, bytes: usize) -> Self {
         self.settings.batch_bytes_max = bytes;
         self
     }
 
-    /// The most messages in a batch. Default 8192.
+    /// Sets the maximum number of messages in a batch. Default: 8,192.
     pub fn batch_messages_max(mut self, messages: u32) -> Self {
         self.settings.batch_messages_max = messages;
         self
     }
 
-    /// How long a message waits for company where nothing is on its way. Default zero: what comes while a batch is on its way
-    /// makes the next one. Whatever this says, a message waits for up to 5 ms where nodes are busy and more keep coming.
+    /// Sets how long a partial batch waits for more messages when its partition has no batch in flight. Default: zero,
+    /// so that the next batch consists of the messages sent while the previous one was in flight.
+    ///
+    /// Independently of this setting, a batch waits for up to 5 ms if the nodes are busy and messages keep arriving.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.settings.linger = linger;
         self
     }
 
-    /// Batches on their way per partition. Default 16; a node may allow fewer.
+    /// Sets the maximum number of unacknowledged batches per partition. A node may allow fewer. Default: 16.
     pub fn in_flight_max(mut self, batches: usize) -> Self {
         self.settings.in_flight_max = batches;
         self
     }
 
-    /// Bytes of messages that are sent but not resolved; beyond it [`Producer::send`] waits. Default 128 KiB for each
-    /// partition that the topic has now, at least 32 and at most 128 MiB.
+    /// Sets the size of the buffer for messages that are neither acked nor failed, in bytes. [`Producer::send`] waits
+    /// while it is full. Default: 128 KiB per partition that the topic has at opening, clamped to between 32 and 128
+    /// MiB.
     pub fn buffer_bytes_max(mut self, bytes: usize) -> Self {
         self.settings.buffer_bytes_max = Some(bytes);
         self
     }
 
-    /// How long a message is tried before its delivery fails. Default two minutes.
+    /// Sets how long a message is retried before its delivery fails. Default: 2 minutes.
     pub fn delivery_timeout(mut self, timeout: Duration) -> Self {
         self.settings.delivery_timeout = timeout;
         self
     }
 
-    /// Beside the region that it publishes in, sends to these of its namespace's regions alone. A region that lies on the
-    /// way to another one must be among them. Default: to all of the namespace.
+    /// Restricts replication to these regions of the namespace, in addition to the local one. Any relay on the route to
+    /// one of them must be included. Default: all regions of the namespace.
     pub fn regions(mut self, regions: impl IntoIterator<Item = Region>) -> Self {
         self.settings.regions = regions.into_iter().collect();
         self
     }
 
-    /// Opens the producer: looks the topic up and gets an identity.
+    /// Opens the producer: looks up the topic and obtains a producer id. Cancellation safe.
     ///
-    /// Errors: [`Error::Invalid`] for a wrong setting, `NOT_FOUND` for an unknown topic, [`Error::Connect`] or
-    /// [`Error::Timeout`] when the cluster cannot be reached. Cancellation safe.
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] for an invalid setting, `NOT_FOUND` for an unknown topic, and [`Error::Connect`] or
+    /// [`Error::Timeout`] if the cluster is unreachable.
     pub async fn build(self) -> Result<Producer, Error> {
         Producer::open(self.shared, self.topic, self.settings).await
     }

@@ -1,4 +1,4 @@
-//! What became of one message. Messages share a fate by the batch, so it is settled once for all of them.
+//! The future of a published message, whose outcome is set once for its whole batch.
 
 use std::fmt;
 use std::future::Future;
@@ -12,37 +12,43 @@ use tokio::time::Instant;
 
 use crate::Error;
 
-/// Where a message is stored: on the disks of a quorum.
+/// The publish ack of a message: a quorum of the replicas has synced it to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// The message's name for ever.
+    /// The permanent id of the message.
     pub id: MessageId,
-    /// The partition of the topic.
+    /// The partition number.
     pub partition: u32,
-    /// The position in the partition; also in `id`.
+    /// The offset in the partition, which is also part of `id`.
     pub offset: Offset,
-    /// It was stored by an earlier send of the same batch, whose ack did not arrive. Stored once all the same.
+    /// Whether an earlier attempt, whose ack was lost, had already stored the batch. The message is stored only once.
     pub duplicate: bool,
 }
 
-/// Resolves when a message is acked by a quorum, or has failed. Dropping it does not take the message back.
+/// A future that resolves when a quorum has acked a message, or the publish has failed. Dropping it does not cancel the
+/// publish.
 ///
-/// Errors: [`Error::Timeout`] and [`Error::Refused`] mean it was not stored (save for the reason
-/// `DUPLICATE_BEYOND_WINDOW`: stored, its offset forgotten); [`Error::Indeterminate`] means nobody knows yet;
-/// [`Error::Fenced`] that a producer of the same name took over before it was stored.
+/// # Errors
+///
+/// - [`Error::Timeout`] or [`Error::Refused`]: the message was not stored. The exception is the reason
+///   `DUPLICATE_BEYOND_WINDOW`: it was stored, at an offset that is no longer known.
+/// - [`Error::Indeterminate`]: the message may or may not be stored.
+/// - [`Error::Fenced`]: a producer with the same name took over before the message was stored.
 pub struct Delivery {
-    fate: Arc<Fate>,
-    /// The message's number in its batch.
+    completion: Arc<Completion>,
+    /// The index of the message in its batch.
     number: u32,
-    /// Where its waker lies, once it has one.
-    place: Option<usize>,
+    /// The index of its waker, once it has been polled.
+    waker_index: Option<usize>,
 }
 
 impl Delivery {
-    /// When the producer took the ack in, however much later this is asked: partitions answer in any order, so whoever awaits
-    /// deliveries one after the other sees some late. `None`: not acked yet, or failed.
+    /// Returns when the producer received the ack, or `None` if the message is still pending or has failed.
+    ///
+    /// Use it to measure latency: partitions ack in any order, so awaiting deliveries in sequence observes some acks
+    /// late.
     pub fn acked_at(&self) -> Option<std::time::Instant> {
-        match self.fate.outcome.get()? {
+        match self.completion.outcome.get()? {
             Outcome::Acked { at, .. } => Some(at.into_std()),
             Outcome::Failed(_) => None,
         }
@@ -53,19 +59,19 @@ impl Future for Delivery {
     type Output = Result<Receipt, Error>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { fate, number, place } = &mut *self;
-        if let Some(outcome) = fate.outcome.get() {
+        let Self { completion, number, waker_index } = &mut *self;
+        if let Some(outcome) = completion.outcome.get() {
             return Poll::Ready(outcome.of(*number));
         }
-        let mut wakers = fate.wakers.lock();
-        // Settled meanwhile: whoever settles takes the wakers only afterwards.
-        if let Some(outcome) = fate.outcome.get() {
+        let mut wakers = completion.wakers.lock();
+        // Check again under the lock: the resolver sets the outcome before it takes the wakers.
+        if let Some(outcome) = completion.outcome.get() {
             return Poll::Ready(outcome.of(*number));
         }
-        match place.and_then(|place| wakers.get_mut(place)) {
+        match waker_index.and_then(|waker_index| wakers.get_mut(waker_index)) {
             Some(waker) => waker.clone_from(context.waker()),
             None => {
-                *place = Some(wakers.len());
+                *waker_index = Some(wakers.len());
                 wakers.push(context.waker().clone());
             }
         }
@@ -79,12 +85,12 @@ impl fmt::Debug for Delivery {
     }
 }
 
-/// What became of the messages of one batch.
+/// The outcome of all messages of one batch.
 #[derive(Clone, Debug)]
 pub(super) enum Outcome {
-    /// Stored, the first one at `base`.
+    /// Stored, starting at offset `base`.
     Acked { log: LogId, partition: u32, base: u64, duplicate: bool, at: Instant },
-    /// Not known to be stored, for this reason.
+    /// Not stored, or not known to be.
     Failed(Error),
 }
 
@@ -102,24 +108,24 @@ impl Outcome {
 }
 
 #[derive(Default)]
-struct Fate {
+struct Completion {
     outcome: OnceLock<Outcome>,
-    /// At most one for each message.
+    /// At most one per message.
     wakers: Mutex<Vec<Waker>>,
 }
 
-/// The end that settles the fate of a batch and of everybody who waits for one of its messages. Whoever drops
-/// it without a word leaves them in doubt: its runtime is shutting down.
-pub(super) struct Promise(Arc<Fate>);
+/// Resolves all deliveries of one batch. If it is dropped unresolved, as when the runtime shuts down, they fail as
+/// indeterminate.
+pub(super) struct Promise(Arc<Completion>);
 
 impl Promise {
     pub(super) fn new() -> Self {
         Self(Arc::default())
     }
 
-    /// What tells about the message with this number in the batch.
+    /// Returns the delivery of the message with this index in the batch.
     pub(super) fn delivery(&self, number: u32) -> Delivery {
-        Delivery { fate: Arc::clone(&self.0), number, place: None }
+        Delivery { completion: Arc::clone(&self.0), number, waker_index: None }
     }
 
     pub(super) fn settle(self, outcome: Outcome) {
@@ -148,12 +154,12 @@ impl fmt::Debug for Promise {
     }
 }
 
-/// Those who wait for a batch, and the buffer space it holds until it is resolved.
+/// The deliveries of a batch, and the buffer space that it holds until it is resolved.
 #[derive(Debug)]
 pub(super) struct Waiters {
     pub(super) promise: Promise,
-    pub(super) room_bytes: usize,
-    /// How many of the messages nobody waits for.
+    pub(super) buffer_bytes: usize,
+    /// The number of one-way messages in the batch.
     pub(super) one_way: u64,
 }
 
@@ -170,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_message_of_a_batch_learns_its_own_offset() {
+    async fn delivery_resolves_to_its_own_offset() {
         let promise = Promise::new();
         let early = tokio::spawn(promise.delivery(1));
         let mut polled = promise.delivery(2);
@@ -186,7 +192,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_delivery_tells_when_its_ack_came_and_not_when_it_was_looked_at() {
+    async fn acked_at_is_ack_time_not_poll_time() {
         let (promise, failing) = (Promise::new(), Promise::new());
         let (mut delivery, failed) = (promise.delivery(0), failing.delivery(0));
         tokio::time::advance(Duration::from_secs(1)).await;
@@ -200,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_promise_that_is_dropped_leaves_everybody_in_doubt() {
+    async fn dropped_promise_fails_deliveries_as_indeterminate() {
         let promise = Promise::new();
         let waiting = tokio::spawn(promise.delivery(0));
         tokio::task::yield_now().await;

@@ -1,4 +1,4 @@
-//! Who a producer is to the cluster, and how it becomes somebody new.
+//! The producer's id and epoch, and their renewal.
 
 use std::sync::Arc;
 
@@ -11,17 +11,17 @@ use tokio::sync::Mutex;
 use crate::Error;
 use crate::client::Shared;
 
-/// What the cluster knows a producer by. Sequences count per identity and partition, from 0.
+/// A producer's id and epoch. Sequence numbers start at 0 for each identity and partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) producer: ProducerId,
     pub(super) epoch: u32,
-    /// The token that goes along with sequence 0.
+    /// The token that accompanies sequence 0.
     pub(super) opened_at_ms: u64,
     pub(super) named: bool,
 }
 
-/// The present identity of a producer. Partitions take it over when they begin, and when theirs broke.
+/// The current identity of a producer. A partition adopts it at its start, and when its own becomes unusable.
 pub(super) struct Identities {
     shared: Arc<Shared>,
     topic: String,
@@ -48,8 +48,8 @@ impl Identities {
         *self.current.lock().await
     }
 
-    /// An identity that is not `broken`: one that another partition opened meanwhile, or a new one. A named
-    /// producer keeps its name and gets the next epoch, which fences the broken one everywhere.
+    /// Returns a replacement for `broken`: one that another partition has opened meanwhile, or a new one. A named
+    /// producer keeps its name and gets the next epoch, which fences the broken identity in every partition.
     pub(super) async fn renew(&self, broken: Identity) -> Result<Identity, Error> {
         let mut current = self.current.lock().await;
         if *current == broken {
@@ -60,12 +60,13 @@ impl Identities {
 }
 
 async fn open(shared: &Shared, topic: &str, name: Option<&str>) -> Result<Identity, Error> {
+    let what = format!("open a producer for {topic}");
     let request = OpenProducerRequest {
         topic: topic.to_string(),
         name: name.unwrap_or_default().to_string(),
         request_id: shared.random.request_id(),
     };
-    let call = shared.change("open producer", |channel| {
+    let call = shared.change(&what, |channel| {
         let request = request.clone();
         async move { PublishServiceClient::new(channel).open_producer(request).await }.boxed()
     });
@@ -74,7 +75,7 @@ async fn open(shared: &Shared, topic: &str, name: Option<&str>) -> Result<Identi
         .producer_id
         .as_ref()
         .try_into()
-        .map_err(|_| Error::nonsense("a producer id is not 16 bytes long"))?;
+        .map_err(|_| Error::internal(format!("{what}: the producer id is not 16 bytes long")))?;
     Ok(Identity {
         producer: ProducerId(id),
         epoch: response.epoch,

@@ -1,5 +1,6 @@
-//! Between a producer's callers and the task of one partition: callers write messages straight into the batch
-//! that gathers, and wake the task only when there is something new to decide.
+//! The handoff between callers of `send` and a partition's sender task.
+//!
+//! Callers write messages directly into the open batch, and wake the task only when it has something new to decide.
 
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -8,52 +9,57 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
-use super::pending::{Accumulator, Pushed, Sent, Spares};
+use super::accumulator::{Accumulator, BuilderPool, NewMessage, Pushed};
 use super::settings::Settings;
 use crate::Error;
 
-/// What waits for the partition's task.
+/// The work that waits for the sender task.
 #[derive(Default)]
 pub(super) struct Waiting {
     pub(super) pending: Accumulator,
-    /// Each is answered once everything before its number is resolved.
+    /// Each flush completes when all messages below its ordinal are resolved.
     pub(super) flushes: VecDeque<(u64, oneshot::Sender<Result<(), Error>>)>,
-    /// Nothing more may come.
+    /// No more messages are accepted.
     pub(super) closed: bool,
-    /// The task ended before its time: what was underway is in doubt.
+    /// The task ended prematurely, so the outcome of its batches is unknown.
     lost: bool,
 }
 
-/// The shared end.
+/// The side shared by callers and the task.
 #[derive(Default)]
 pub(super) struct Inbox {
     waiting: Mutex<Waiting>,
-    news: Notify,
+    wakeup: Notify,
 }
 
 impl Inbox {
-    /// Takes a message in. `None`: closed.
-    pub(super) fn push(&self, sent: &Sent<'_>, settings: &Settings, spares: &Spares) -> Option<Pushed> {
+    /// Appends a message. Returns `None` if the inbox is closed.
+    pub(super) fn push(
+        &self,
+        sent: &NewMessage<'_>,
+        settings: &Settings,
+        pool: &BuilderPool,
+    ) -> Option<Pushed> {
         let mut waiting = self.waiting.lock();
         if waiting.closed {
             return None;
         }
-        let pushed = waiting.pending.push(sent, settings, spares);
+        let pushed = waiting.pending.push(sent, settings, pool);
         drop(waiting);
         if pushed.begins || pushed.fills {
-            self.news.notify_one();
+            self.wakeup.notify_one();
         }
         Some(pushed)
     }
 
-    /// Whether a batch has begun that can still grow.
-    pub(super) fn gathers(&self, settings: &Settings) -> bool {
+    /// Whether there is an open batch that can still grow.
+    pub(super) fn has_open_batch(&self, settings: &Settings) -> bool {
         let waiting = self.waiting.lock();
         !waiting.pending.is_empty() && !waiting.pending.is_full(settings)
     }
 
-    /// Resolves when everything taken in so far is resolved. `None`: closed, and nothing is left. Without an answer:
-    /// the task has ended before its time, and with it what it had.
+    /// Returns a receiver that completes when all messages pushed so far are resolved, or `None` if the inbox is closed
+    /// and nothing is left. The receiver fails if the task ended prematurely and lost its batches.
     pub(super) fn flush(&self) -> Option<oneshot::Receiver<Result<(), Error>>> {
         let (done, flushed) = oneshot::channel();
         let mut waiting = self.waiting.lock();
@@ -66,42 +72,42 @@ impl Inbox {
         let until = waiting.pending.next_ordinal();
         waiting.flushes.push_back((until, done));
         drop(waiting);
-        self.news.notify_one();
+        self.wakeup.notify_one();
         Some(flushed)
     }
 
-    /// Nothing more will come; what is there is still sent.
+    /// Stops accepting messages. Those already accepted are still sent.
     pub(super) fn close(&self) {
         self.waiting.lock().closed = true;
-        self.news.notify_one();
+        self.wakeup.notify_one();
     }
 
-    /// What waits. Never to be held while something is packed or sent.
+    /// Locks the waiting work. Never hold the lock while encoding or sending a batch.
     pub(super) fn waiting(&self) -> MutexGuard<'_, Waiting> {
         self.waiting.lock()
     }
 
-    /// Until there is something new. Cancellation safe.
-    pub(super) async fn news(&self) {
-        self.news.notified().await;
+    /// Waits until there is new work. Cancellation safe.
+    pub(super) async fn wakeup(&self) {
+        self.wakeup.notified().await;
     }
 }
 
-/// The end of the partition's task. When it is gone nothing more is taken in, and nobody waits in vain.
-pub(super) struct Outlet(Arc<Inbox>);
+/// The sender task's side of the inbox. Dropping it closes the inbox and fails everything that waits in it.
+pub(super) struct InboxReceiver(Arc<Inbox>);
 
-impl Outlet {
+impl InboxReceiver {
     pub(super) fn new(inbox: Arc<Inbox>) -> Self {
         Self(inbox)
     }
 
-    /// The shared end, to look at.
+    /// Returns the shared side, for inspection.
     pub(super) fn shared(&self) -> Arc<Inbox> {
         Arc::clone(&self.0)
     }
 }
 
-impl Deref for Outlet {
+impl Deref for InboxReceiver {
     type Target = Inbox;
 
     fn deref(&self) -> &Inbox {
@@ -109,7 +115,7 @@ impl Deref for Outlet {
     }
 }
 
-impl Drop for Outlet {
+impl Drop for InboxReceiver {
     fn drop(&mut self) {
         let mut waiting = self.0.waiting.lock();
         waiting.lost = !waiting.closed;

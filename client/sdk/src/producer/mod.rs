@@ -1,30 +1,31 @@
-//! Publishing: batches, in order, each message stored once however often it must be sent.
+//! Publishes messages in ordered batches, storing each once however often it is resent.
 //!
-//! A producer has an identity and counts its messages per partition; the partition stores a sequence only after
-//! the one before it and recognises what it has stored. So a batch can be resent, byte for byte the same, until
-//! an ack arrives. What a lost batch means is decided in `queue.rs`: only batches that are certainly not stored
-//! are ever sent under a new identity. Where that is unknown when the delivery timeout ends, the delivery ends
-//! as [`Error::Indeterminate`]; a copy of such a batch that still lingers in the network may be stored after
-//! messages that were sent later (a named producer's next epoch fences even that).
+//! A producer has an identity and numbers its messages per partition. A partition stores a sequence number only after
+//! the preceding one and recognizes duplicates, so a batch can be resent, byte for byte, until it is acked. Only
+//! batches that are certainly not stored are ever sent under a new identity.
+//!
+//! If the outcome is still unknown at the delivery timeout, the delivery fails with [`Error::Indeterminate`]. Such a
+//! batch may still be in the network and be stored after messages that were sent later, unless the producer is named:
+//! its next epoch fences the batch.
 
+mod accumulator;
+mod backpressure;
 mod builder;
-mod company;
 mod delivery;
-mod doubt;
 mod identity;
 mod inbox;
-mod lane;
-mod line;
-mod link;
-mod links;
+mod linger;
 mod one_way;
-mod pending;
 mod queue;
 #[cfg(test)]
 mod queue_tests;
+mod recovery;
+mod sender;
 mod settings;
-mod settle;
 mod sticky;
+mod stream;
+mod streams;
+mod suspect_node;
 mod verdict;
 mod window;
 
@@ -43,33 +44,33 @@ pub use one_way::OneWay;
 
 use crate::Error;
 use crate::client::Shared;
+use accumulator::{BuilderPool, NewMessage};
+use backpressure::Backpressure;
 use identity::Identities;
-use inbox::{Inbox, Outlet};
-use lane::{Lane, Trunk};
-use line::Line;
-use links::Links;
+use inbox::{Inbox, InboxReceiver};
 use one_way::Counts;
-use pending::{Sent, Spares};
+use sender::{PartitionSender, ProducerContext};
 use settings::Settings;
 use sticky::Sticky;
+use streams::StreamPool;
 
-/// What a buffered message costs beside its own bytes.
+/// The buffer space charged per message in addition to its size.
 const BUFFER_OVERHEAD_BYTES: usize = 128;
-/// How old the number of partitions may be before somebody asks again.
+/// The age at which the topic's partition count is refreshed.
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// Publishes to one topic. Cheap to clone; clones share one identity and one buffer.
+/// Publishes messages to one topic. It is cheap to clone, and clones share one identity and one buffer.
 ///
-/// When the last clone is dropped, what was sent is still delivered in the background for as long as the
-/// runtime lives; [`Producer::close`] waits for it.
+/// After the last clone is dropped, buffered messages are still delivered in the background for as long as the runtime
+/// lives. [`Producer::close`] waits for them.
 #[derive(Clone)]
 pub struct Producer {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    trunk: Arc<Trunk>,
-    lanes: RwLock<BTreeMap<u32, Arc<Inbox>>>,
+    context: Arc<ProducerContext>,
+    senders: RwLock<BTreeMap<u32, Arc<Inbox>>>,
     sticky: Sticky,
     partitions: AtomicU32,
     asking: Arc<AtomicBool>,
@@ -81,27 +82,28 @@ impl Producer {
         settings.check()?;
         let partitions = shared.lookup(&topic).await?.partition_count();
         let identities = Identities::open(shared.clone(), topic.clone(), settings.name.clone()).await?;
-        let links = Links::new(shared.clone(), topic.clone());
-        let room_bytes = settings.buffer_bytes_max.unwrap_or_else(|| settings::buffer_bytes(partitions));
-        let room = Semaphore::new(room_bytes);
-        let (fenced, spares) = (OnceLock::new(), Spares::new(&settings));
-        let (line, one_way) = (Line::new(room_bytes, settings.delivery_timeout), Counts::default());
-        let trunk = Trunk {
+        let streams = StreamPool::new(shared.clone(), topic.clone());
+        let buffer_bytes = settings.buffer_bytes_max.unwrap_or_else(|| settings::buffer_bytes(partitions));
+        let buffer = Semaphore::new(buffer_bytes);
+        let (fenced, pool) = (OnceLock::new(), BuilderPool::new(&settings));
+        let (backpressure, one_way) =
+            (Backpressure::new(buffer_bytes, settings.delivery_timeout), Counts::default());
+        let context = ProducerContext {
             shared,
             topic,
             settings,
             identities,
-            links,
-            line,
-            room,
-            room_bytes,
+            streams,
+            backpressure,
+            buffer,
+            buffer_bytes,
             fenced,
-            spares,
+            pool,
             one_way,
         };
         let inner = Inner {
-            trunk: Arc::new(trunk),
-            lanes: RwLock::default(),
+            context: Arc::new(context),
+            senders: RwLock::default(),
             sticky: Sticky::default(),
             partitions: AtomicU32::new(partitions),
             asking: Arc::default(),
@@ -110,137 +112,151 @@ impl Producer {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Takes a message in, waiting while the buffer is full, and returns what will tell its fate. Messages with
-    /// one key are stored in the order of these calls. Where the message goes, and when it is delivered, is settled
-    /// here, for good. Messages that are delivered at different times share no batch.
+    /// Adds a message to the buffer, waiting while that is full, and returns a future of its ack.
+    ///
+    /// Messages with the same key are stored in the order of these calls. The partition and the delivery and expiry
+    /// times are fixed by this call. Messages with different times do not share a batch.
     ///
     /// Cancellation safe: a call that is dropped before it returns has sent nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] for an invalid message, [`Error::Closed`] after [`Producer::close`], and [`Error::Fenced`]
+    /// once a producer with the same name has taken over.
     pub async fn send(&self, message: Message) -> Result<Delivery, Error> {
-        let ((bytes, times), room) = (self.look_at(&message)?, &self.inner.trunk.room);
-        let room = match room.try_acquire_many(bytes) {
-            Ok(room) => room,
-            Err(_) => room.acquire_many(bytes).await.map_err(|_| Error::Closed)?,
+        let ((bytes, times), buffer) = (self.validate(&message)?, &self.inner.context.buffer);
+        let reserved = match buffer.try_acquire_many(bytes) {
+            Ok(reserved) => reserved,
+            Err(_) => buffer.acquire_many(bytes).await.map_err(|_| Error::Closed)?,
         };
-        self.take_in((&message, times), room, false)
+        self.enqueue((&message, times), reserved, false)
     }
 
-    /// Sends a message whose loss is no harm: never waits, and nothing tells its fate. It is lost where the buffer is
-    /// full, or where it fails later; [`Producer::one_way`] counts both. A smaller [`ProducerBuilder::buffer_bytes_max`]
-    /// and [`ProducerBuilder::delivery_timeout`] lose more and hold less.
+    /// Sends a message without waiting and without reporting its outcome (fire and forget).
     ///
-    /// Errors: as [`Producer::send`], for a message that is wrong and a producer that is over; neither is counted.
+    /// The message is lost if the buffer is full or the publish fails later; [`Producer::one_way`] counts both cases.
+    /// Lower values of [`ProducerBuilder::buffer_bytes_max`] and [`ProducerBuilder::delivery_timeout`] hold less in
+    /// memory and lose more.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`Producer::send`]. Messages rejected with an error are not counted.
     pub fn send_one_way(&self, message: Message) -> Result<(), Error> {
-        let ((bytes, times), trunk) = (self.look_at(&message)?, &self.inner.trunk);
-        match trunk.room.try_acquire_many(bytes) {
-            Ok(room) => {
-                self.take_in((&message, times), room, true)?;
-                trunk.one_way.took();
+        let ((bytes, times), context) = (self.validate(&message)?, &self.inner.context);
+        match context.buffer.try_acquire_many(bytes) {
+            Ok(reserved) => {
+                self.enqueue((&message, times), reserved, true)?;
+                context.one_way.took();
             }
-            Err(_) => trunk.one_way.had_no_room(),
+            Err(_) => context.one_way.had_no_room(),
         }
         Ok(())
     }
 
-    /// What became of the messages that were sent one way, by this producer and its clones.
+    /// Returns the counters of the one-way messages sent by this producer and its clones.
     pub fn one_way(&self) -> OneWay {
-        self.inner.trunk.one_way.now()
+        self.inner.context.one_way.now()
     }
 
-    /// What a message takes of the buffer, and when it is delivered, if it may be sent at all.
-    fn look_at(&self, message: &Message) -> Result<(u32, Times), Error> {
+    /// Validates a message, and returns its buffer usage and its delivery and expiry times.
+    fn validate(&self, message: &Message) -> Result<(u32, Times), Error> {
         let invalid = |error| Error::invalid("message", error);
         message.check().map_err(invalid)?;
-        let trunk = &self.inner.trunk;
+        let context = &self.inner.context;
         let times = match (message.deliver, message.expire) {
             (None, None) => Times::default(),
-            _ => message.times(trunk.shared.config.clock.now()).map_err(invalid)?,
+            _ => message.times(context.shared.config.clock.now()).map_err(invalid)?,
         };
         let bytes = message.size_bytes() + BUFFER_OVERHEAD_BYTES;
-        Ok((bytes.min(trunk.room_bytes) as u32, times))
+        Ok((bytes.min(context.buffer_bytes) as u32, times))
     }
 
-    /// Settles where a message goes and takes it in, with the room that was made for it.
-    fn take_in(
+    /// Chooses the partition and appends the message, consuming the buffer space reserved for it.
+    fn enqueue(
         &self,
         (message, times): (&Message, Times),
-        room: SemaphorePermit<'_>,
+        reserved: SemaphorePermit<'_>,
         one_way: bool,
     ) -> Result<Delivery, Error> {
-        let trunk = &self.inner.trunk;
+        let context = &self.inner.context;
         if self.inner.closed.load(Ordering::Acquire) {
             return Err(Error::Closed);
         }
-        if let Some(error) = trunk.fenced.get() {
+        if let Some(error) = context.fenced.get() {
             return Err(error.clone());
         }
-        let (partitions, settings) = (self.inner.partitions.load(Ordering::Relaxed), &trunk.settings);
-        let random = &trunk.shared.random;
-        let gathers = |partition| self.inbox(partition).gathers(settings);
+        let (partitions, settings) = (self.inner.partitions.load(Ordering::Relaxed), &context.settings);
+        let random = &context.shared.random;
+        let has_open_batch = |partition| self.inbox(partition).has_open_batch(settings);
         let partition =
-            self.inner.sticky.route(message, partitions, settings.batch_bytes_max, random, gathers);
-        let sent = Sent { message, times, room_bytes: room.num_permits(), one_way };
-        let pushed = self.inbox(partition).push(&sent, settings, &trunk.spares).ok_or(Error::Closed)?;
-        room.forget();
+            self.inner.sticky.route(message, partitions, settings.batch_bytes_max, random, has_open_batch);
+        let sent = NewMessage { message, times, buffer_bytes: reserved.num_permits(), one_way };
+        let pushed = self.inbox(partition).push(&sent, settings, &context.pool).ok_or(Error::Closed)?;
+        reserved.forget();
         if pushed.begins {
-            self.look_at_partitions();
+            self.refresh_partition_count();
         }
         Ok(pushed.delivery)
     }
 
-    /// Waits until everything sent before this call is acked or has failed. `Err`: the first failure since the
-    /// last flush, for those who drop their deliveries; [`Error::Indeterminate`] where the runtime in which
-    /// messages were sent has ended. Cancellation safe.
+    /// Waits until every message sent before this call is acked or has failed. Cancellation safe.
+    ///
+    /// # Errors
+    ///
+    /// The first failure since the last flush, so that callers can drop their deliveries and still notice one.
+    /// [`Error::Indeterminate`] if the runtime in which the messages were sent has shut down.
     pub async fn flush(&self) -> Result<(), Error> {
-        let waiting: Vec<_> = self.inner.lanes.read().values().filter_map(|inbox| inbox.flush()).collect();
+        let waiting: Vec<_> = self.inner.senders.read().values().filter_map(|inbox| inbox.flush()).collect();
         let mut outcome = Ok(());
         for flushed in waiting {
-            let in_doubt = || Err(Error::Indeterminate { what: "flush".into(), last: None });
+            let in_doubt =
+                || Err(Error::Indeterminate { what: format!("flush to {}", self.topic()), last: None });
             outcome = outcome.and(flushed.await.unwrap_or_else(|_| in_doubt()));
         }
         outcome
     }
 
-    /// Refuses further messages and waits like [`Producer::flush`]. Clones are closed too.
+    /// Closes the producer and all its clones to further messages, then waits like [`Producer::flush`].
     pub async fn close(self) -> Result<(), Error> {
         self.inner.closed.store(true, Ordering::Release);
         let outcome = self.flush().await;
-        self.inner.close_lanes();
+        self.inner.close_senders();
         outcome
     }
 
-    /// The topic as the builder was told.
+    /// Returns the topic name as it was given to the builder.
     pub fn topic(&self) -> &str {
-        &self.inner.trunk.topic
+        &self.inner.context.topic
     }
 
     fn inbox(&self, partition: u32) -> Arc<Inbox> {
-        if let Some(inbox) = self.inner.lanes.read().get(&partition) {
+        if let Some(inbox) = self.inner.senders.read().get(&partition) {
             return Arc::clone(inbox);
         }
-        let mut lanes = self.inner.lanes.write();
-        let inbox = lanes.entry(partition).or_insert_with(|| {
+        let mut senders = self.inner.senders.write();
+        let inbox = senders.entry(partition).or_insert_with(|| {
             let inbox = Arc::new(Inbox::default());
-            let outlet = Outlet::new(Arc::clone(&inbox));
-            let trunk = self.inner.trunk.clone();
+            let receiver = InboxReceiver::new(Arc::clone(&inbox));
+            let context = self.inner.context.clone();
             tokio::spawn(async move {
-                let identity = trunk.identities.current().await;
-                Lane::new(trunk, partition, identity, outlet).run().await;
+                let identity = context.identities.current().await;
+                PartitionSender::new(context, partition, identity, receiver).run().await;
             });
             inbox
         });
         Arc::clone(inbox)
     }
 
-    /// Takes over how many partitions there are; asks again in the background when that was long ago.
-    fn look_at_partitions(&self) {
+    /// Adopts the cached partition count, and refreshes it in the background if it is old.
+    fn refresh_partition_count(&self) {
         let inner = &self.inner;
-        let (shared, topic) = (&inner.trunk.shared, &inner.trunk.topic);
+        let (shared, topic) = (&inner.context.shared, &inner.context.topic);
         if let Some(route) = shared.metadata.cached(topic) {
             inner.partitions.fetch_max(route.partition_count(), Ordering::Relaxed);
             if route.age() > ROUTE_AGE_MAX && !inner.asking.swap(true, Ordering::AcqRel) {
-                let (trunk, asking) = (inner.trunk.clone(), inner.asking.clone());
+                let (context, asking) = (inner.context.clone(), inner.asking.clone());
                 tokio::spawn(async move {
-                    let _ = trunk.shared.lookup_again(&trunk.topic).await;
+                    let _ = context.shared.lookup_again(&context.topic).await;
                     asking.store(false, Ordering::Release);
                 });
             }
@@ -249,14 +265,14 @@ impl Producer {
 }
 
 impl Inner {
-    fn close_lanes(&self) {
-        std::mem::take(&mut *self.lanes.write()).into_values().for_each(|inbox| inbox.close());
+    fn close_senders(&self) {
+        std::mem::take(&mut *self.senders.write()).into_values().for_each(|inbox| inbox.close());
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.close_lanes();
+        self.close_senders();
     }
 }
 

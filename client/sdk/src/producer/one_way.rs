@@ -1,22 +1,22 @@
-//! Messages that nobody waits for: sent or lost, and counted.
+//! Counters of one-way (fire-and-forget) messages.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What became of the messages that a producer and its clones sent one way. After [`Producer::flush`] those that were
-/// taken in and did not fail are stored; before, some of them are still on their way.
+/// Counters of the one-way messages sent by a producer and its clones. After [`Producer::flush`], the messages that
+/// were taken and did not fail are stored; before it, some may still be in flight.
 ///
 /// [`Producer::flush`]: super::Producer::flush
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OneWay {
-    /// Taken in, to be stored.
+    /// Messages accepted into the buffer.
     pub taken: u64,
-    /// Lost at once: the buffer was full.
+    /// Messages dropped because the buffer was full.
     pub no_room: u64,
-    /// Taken in and not known to be stored: refused, or still not acked when the delivery timeout ended.
+    /// Accepted messages that are not known to be stored: rejected, or not acked within the delivery timeout.
     pub failed: u64,
 }
 
-/// The same, as it is counted.
+/// The live counters behind [`OneWay`].
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     taken: AtomicU64,

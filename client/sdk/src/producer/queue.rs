@@ -1,24 +1,24 @@
-//! The batches of one partition between freezing and ack: a pure state machine.
+//! A pure state machine for the batches of one partition between freezing and ack.
 //!
-//! Batches are sent in order and pipelined. When one of them fails, nothing more is sent until every copy that
-//! is out has been answered or given up; then the oldest batch alone decides: send all again, unchanged, or
-//! break off. This rests on density: a partition stores a sequence only after the one before it, so where the
-//! oldest batch is certainly not stored, none of the later ones is.
+//! Batches are pipelined in order. After a failure nothing more is sent until every transmission in flight has been
+//! answered or abandoned. The oldest batch alone then decides whether to resend everything unchanged or to break off.
+//! This relies on sequences having no gaps: a partition stores a sequence only after the preceding one, so if the
+//! oldest batch is certainly not stored, neither is any later one.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::accumulator::renumber;
 use super::identity::Identity;
-use super::pending::renumber;
-use super::verdict::{Trouble, Verdict};
+use super::verdict::{SendFailure, Verdict};
 use crate::Error;
 
-/// One frozen batch. `W` is whoever waits for it.
+/// One frozen batch. `W` is the type of its waiters.
 #[derive(Debug)]
 pub(super) struct Outgoing<W> {
-    /// Names this numbering of this batch; late answers to an older numbering do not match.
+    /// Identifies this numbering of the batch, so that late answers to an earlier numbering do not match.
     pub(super) ticket: u64,
     pub(super) batch: Bytes,
     pub(super) count: u32,
@@ -27,13 +27,13 @@ pub(super) struct Outgoing<W> {
     pub(super) deadline: Instant,
     pub(super) waiters: W,
     state: State,
-    /// Some copy of it was never answered, or answered with "unknown".
+    /// Some transmission was never answered, or had an unknown outcome.
     maybe_stored: bool,
-    /// When last sent, nothing unanswered was before it.
+    /// No unanswered batch preceded it when it was last sent.
     sent_as_head: bool,
-    /// Refusals that should pass but might not.
+    /// The number of rejections so far that may be transient.
     soft_refusals: u32,
-    /// What its last copy met.
+    /// The error of its last transmission.
     last: Option<Error>,
 }
 
@@ -41,21 +41,21 @@ pub(super) struct Outgoing<W> {
 enum State {
     Unsent,
     InFlight { attempt: u64, since: Instant },
-    Answered(Trouble),
+    Answered(SendFailure),
 }
 
-/// A copy to put on the wire.
+/// One transmission of a batch.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Copy {
+pub(super) struct Transmission {
     pub(super) ticket: u64,
     pub(super) attempt: u64,
     pub(super) batch: Bytes,
 }
 
-/// A batch that is over, without success.
+/// A batch that has failed permanently.
 pub(super) type Ended<W> = (W, Error);
 
-/// The queue.
+/// The unacknowledged batches of one partition, oldest first.
 #[derive(Debug)]
 pub(super) struct SendQueue<W> {
     batches: VecDeque<Outgoing<W>>,
@@ -63,16 +63,16 @@ pub(super) struct SendQueue<W> {
     next_sequence: u64,
     attempt: u64,
     in_flight: usize,
-    troubled: bool,
+    recovering: bool,
 }
 
 impl<W> SendQueue<W> {
     pub(super) fn new() -> Self {
         let (batches, next_ticket, next_sequence) = (VecDeque::new(), 0, 0);
-        Self { batches, next_ticket, next_sequence, attempt: 0, in_flight: 0, troubled: false }
+        Self { batches, next_ticket, next_sequence, attempt: 0, in_flight: 0, recovering: false }
     }
 
-    /// The sequence of the next message.
+    /// The sequence number of the next message.
     pub(super) fn next_sequence(&self) -> u64 {
         self.next_sequence
     }
@@ -90,7 +90,7 @@ impl<W> SendQueue<W> {
         self.batches.front()
     }
 
-    /// When the copy that waits longest was sent.
+    /// When the oldest transmission in flight was sent.
     pub(super) fn oldest_in_flight(&self) -> Option<Instant> {
         self.batches.iter().find_map(|outgoing| match outgoing.state {
             State::InFlight { since, .. } => Some(since),
@@ -126,9 +126,9 @@ impl<W> SendQueue<W> {
         });
     }
 
-    /// The next copy to send, in order; `None` while trouble is being settled.
-    pub(super) fn next_copy(&mut self, now: Instant) -> Option<Copy> {
-        if self.troubled {
+    /// Returns the next transmission in order, or `None` while a failure is being handled.
+    pub(super) fn next_transmission(&mut self, now: Instant) -> Option<Transmission> {
+        if self.recovering {
             return None;
         }
         let attempt = self.attempt;
@@ -140,10 +140,10 @@ impl<W> SendQueue<W> {
         next.state = State::InFlight { attempt, since: now };
         next.sent_as_head = position == 0;
         self.in_flight += 1;
-        Some(Copy { ticket: next.ticket, attempt, batch: next.batch.clone() })
+        Some(Transmission { ticket: next.ticket, attempt, batch: next.batch.clone() })
     }
 
-    /// An ack, of whichever copy. The batch leaves the queue.
+    /// Removes a batch on an ack of any of its transmissions.
     pub(super) fn acked(&mut self, ticket: u64) -> Option<Outgoing<W>> {
         let position = self.batches.iter().position(|outgoing| outgoing.ticket == ticket)?;
         let outgoing = self.batches.remove(position)?;
@@ -153,44 +153,44 @@ impl<W> SendQueue<W> {
         Some(outgoing)
     }
 
-    /// A copy came back, or will not come back.
-    pub(super) fn failed(&mut self, ticket: u64, attempt: u64, trouble: Trouble) {
+    /// Records that a transmission was rejected or lost.
+    pub(super) fn failed(&mut self, ticket: u64, attempt: u64, failure: SendFailure) {
         let found = self.batches.iter_mut().find(|outgoing| outgoing.ticket == ticket);
         let Some(outgoing) = found else { return };
         if !matches!(outgoing.state, State::InFlight { attempt: sent, .. } if sent == attempt) {
             return;
         }
-        outgoing.maybe_stored |= trouble.may_be_stored();
-        outgoing.state = State::Answered(trouble);
+        outgoing.maybe_stored |= failure.may_be_stored();
+        outgoing.state = State::Answered(failure);
         self.in_flight -= 1;
-        self.troubled = true;
+        self.recovering = true;
     }
 
-    /// Nothing that is out will be waited for any longer.
+    /// Marks every transmission in flight as lost.
     pub(super) fn lost(&mut self, why: &Error) {
         for outgoing in &mut self.batches {
             if matches!(outgoing.state, State::InFlight { .. }) {
                 outgoing.maybe_stored = true;
-                outgoing.state = State::Answered(Trouble::Lost(why.clone()));
-                self.troubled = true;
+                outgoing.state = State::Answered(SendFailure::Lost(why.clone()));
+                self.recovering = true;
             }
         }
         self.in_flight = 0;
     }
 
-    /// Once every copy is answered after trouble: what the oldest batch met, and what follows from it.
-    /// [`Verdict::Again`] has been carried out when this returns: everything left is to be sent anew.
+    /// After a failure, once nothing is in flight, returns the verdict on the oldest batch and its error.
+    /// [`Verdict::Again`] has already been applied on return: all remaining batches are marked unsent.
     pub(super) fn settle(&mut self) -> Option<(Verdict, Option<Error>)> {
-        if !self.troubled || self.in_flight > 0 {
+        if !self.recovering || self.in_flight > 0 {
             return None;
         }
         let mut settled = (Verdict::again_at_once(), None);
         if let Some(head) = self.batches.front_mut() {
-            // Anything else: the one that failed was acked meanwhile by a late answer.
-            if let State::Answered(trouble) = &head.state {
-                let verdict = trouble.judge(head.sent_as_head, head.soft_refusals);
+            // In any other state, a late ack has removed the batch that failed.
+            if let State::Answered(failure) = &head.state {
+                let verdict = failure.judge(head.sent_as_head, head.soft_refusals);
                 head.soft_refusals += u32::from(verdict.is_soft());
-                settled = (verdict, Some(trouble.error().clone()));
+                settled = (verdict, Some(failure.error().clone()));
             }
         }
         self.send_all_again();
@@ -198,23 +198,23 @@ impl<W> SendQueue<W> {
     }
 
     fn send_all_again(&mut self) {
-        self.troubled = false;
+        self.recovering = false;
         self.attempt += 1;
         for outgoing in &mut self.batches {
-            if let State::Answered(trouble) = std::mem::replace(&mut outgoing.state, State::Unsent) {
-                outgoing.last = Some(trouble.error().clone());
+            if let State::Answered(failure) = std::mem::replace(&mut outgoing.state, State::Unsent) {
+                outgoing.last = Some(failure.error().clone());
             }
         }
     }
 
-    /// The head is over with `error`, stored or not: takes it out and keeps the others and the numbering.
+    /// Fails the head with `error`, stored or not, and keeps the other batches and their numbering.
     pub(super) fn drop_head(&mut self, error: Error) -> Vec<Ended<W>> {
         self.batches.pop_front().map(|head| (head.waiters, error)).into_iter().collect()
     }
 
-    /// The identity is broken, nothing is in flight. Takes out the head if it `fails` with an error, and, where
-    /// the head may be stored, each later batch that may be stored too: their outcome will never be known.
-    /// What stays was certainly not stored and waits for [`SendQueue::renumber`].
+    /// Handles an unusable identity. Removes the head if it `fails` with an error. If the head may be stored, also
+    /// removes each later batch that may be stored, since its outcome will never be known. The remaining batches are
+    /// certainly not stored and wait for [`SendQueue::renumber`].
     pub(super) fn break_off(&mut self, fails: Option<Error>) -> Vec<Ended<W>> {
         if let Some(error) = &fails {
             self.lost(error);
@@ -240,12 +240,12 @@ impl<W> SendQueue<W> {
         ended
     }
 
-    /// The refusal of the head proves that nothing in the queue is stored.
+    /// Records that the rejection of the head proves that no queued batch is stored.
     pub(super) fn nothing_is_stored(&mut self) {
         self.batches.iter_mut().for_each(|outgoing| outgoing.maybe_stored = false);
     }
 
-    /// Everything left goes out under a new identity, from sequence 0 on.
+    /// Renumbers the remaining batches from sequence 0 under a new identity.
     pub(super) fn renumber(&mut self, identity: Identity) -> Result<(), Error> {
         self.next_sequence = 0;
         self.attempt += 1;
@@ -260,7 +260,7 @@ impl<W> SendQueue<W> {
         Ok(())
     }
 
-    /// The end of everything in the queue: unknown where a copy may be stored, `error` elsewhere.
+    /// Fails every batch: as indeterminate if it may be stored, and with `error` otherwise.
     pub(super) fn abandon(&mut self, error: &Error) -> Vec<Ended<W>> {
         self.lost(error);
         self.send_all_again();
@@ -272,9 +272,9 @@ impl<W> SendQueue<W> {
         .collect()
     }
 
-    /// Whether a failed batch waits to be settled.
-    pub(super) fn is_troubled(&self) -> bool {
-        self.troubled
+    /// Whether a failure is waiting for its verdict.
+    pub(super) fn is_recovering(&self) -> bool {
+        self.recovering
     }
 }
 

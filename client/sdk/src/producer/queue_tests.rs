@@ -1,4 +1,4 @@
-//! The send queue, step by step.
+//! Step-by-step tests of the send queue.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use meridian_proto::v1::{ErrorReason, Failure};
 use tokio::time::Instant;
 
 use super::identity::Identity;
-use super::queue::{Copy, SendQueue};
-use super::verdict::{Trouble, Verdict};
+use super::queue::{SendQueue, Transmission};
+use super::verdict::{SendFailure, Verdict};
 use crate::Error;
 
 const OLD: Identity =
@@ -17,7 +17,7 @@ const OLD: Identity =
 const NEW: Identity =
     Identity { producer: ProducerId::from_u128(2), epoch: 0, opened_at_ms: 6, named: false };
 
-/// A queue of batches with two messages each; who waits is the batch's number.
+/// A queue of batches with two messages each. The waiter is the batch's number.
 fn queue_of(batches: u64) -> SendQueue<u64> {
     let mut queue = SendQueue::new();
     for number in 0..batches {
@@ -31,16 +31,16 @@ fn queue_of(batches: u64) -> SendQueue<u64> {
     queue
 }
 
-fn send_all(queue: &mut SendQueue<u64>) -> Vec<Copy> {
-    std::iter::from_fn(|| queue.next_copy(Instant::now())).collect()
+fn send_all(queue: &mut SendQueue<u64>) -> Vec<Transmission> {
+    std::iter::from_fn(|| queue.next_transmission(Instant::now())).collect()
 }
 
-fn refused(reason: ErrorReason) -> Trouble {
-    Trouble::refused(Failure::new(reason, "scripted"))
+fn refused(reason: ErrorReason) -> SendFailure {
+    SendFailure::refused(Failure::new(reason, "scripted"))
 }
 
-fn fail(queue: &mut SendQueue<u64>, copy: &Copy, reason: ErrorReason) {
-    queue.failed(copy.ticket, copy.attempt, refused(reason));
+fn fail(queue: &mut SendQueue<u64>, transmission: &Transmission, reason: ErrorReason) {
+    queue.failed(transmission.ticket, transmission.attempt, refused(reason));
 }
 
 fn sequence(batch: &Bytes) -> (ProducerId, u64) {
@@ -49,7 +49,7 @@ fn sequence(batch: &Bytes) -> (ProducerId, u64) {
 }
 
 #[tokio::test]
-async fn after_trouble_everything_is_resent_unchanged_from_the_oldest() {
+async fn failure_resends_all_batches_unchanged() {
     let mut queue = queue_of(3);
     let first = send_all(&mut queue);
     fail(&mut queue, &first[0], ErrorReason::Throttled);
@@ -70,16 +70,16 @@ async fn after_trouble_everything_is_resent_unchanged_from_the_oldest() {
 }
 
 #[tokio::test]
-async fn a_gap_behind_an_unanswered_batch_is_no_refusal_but_at_the_head_it_is_one_in_the_end() {
+async fn sequence_gap_is_final_only_at_the_head() {
     let mut queue = queue_of(2);
-    let copies = send_all(&mut queue);
-    fail(&mut queue, &copies[1], ErrorReason::SequenceGap);
-    queue.acked(copies[0].ticket).expect("acked");
+    let transmissions = send_all(&mut queue);
+    fail(&mut queue, &transmissions[1], ErrorReason::SequenceGap);
+    queue.acked(transmissions[0].ticket).expect("acked");
     assert!(matches!(queue.settle(), Some((Verdict::Again { soft: false, .. }, _))));
     let mut softly = 0;
     loop {
-        let copy = queue.next_copy(Instant::now()).expect("resent");
-        fail(&mut queue, &copy, ErrorReason::SequenceGap);
+        let transmission = queue.next_transmission(Instant::now()).expect("resent");
+        fail(&mut queue, &transmission, ErrorReason::SequenceGap);
         match queue.settle() {
             Some((Verdict::Again { soft: true, .. }, _)) => softly += 1,
             Some((Verdict::Refused(_), _)) => break,
@@ -90,30 +90,30 @@ async fn a_gap_behind_an_unanswered_batch_is_no_refusal_but_at_the_head_it_is_on
 }
 
 #[tokio::test]
-async fn behind_a_batch_that_is_certainly_not_stored_all_are_renumbered() {
+async fn rejected_head_renumbers_all_later_batches() {
     let mut queue = queue_of(3);
-    let copies = send_all(&mut queue);
-    fail(&mut queue, &copies[0], ErrorReason::CorruptBatch);
-    // Unknown by its own answer, but it cannot be stored without the one before it.
-    fail(&mut queue, &copies[1], ErrorReason::Indeterminate);
-    fail(&mut queue, &copies[2], ErrorReason::SequenceGap);
+    let transmissions = send_all(&mut queue);
+    fail(&mut queue, &transmissions[0], ErrorReason::CorruptBatch);
+    // Its own answer is indeterminate, but it cannot be stored without its predecessor.
+    fail(&mut queue, &transmissions[1], ErrorReason::Indeterminate);
+    fail(&mut queue, &transmissions[2], ErrorReason::SequenceGap);
     let Some((Verdict::Refused(error), _)) = queue.settle() else { panic!("a refusal") };
     let ended = queue.break_off(Some(error));
     assert!(matches!(ended.as_slice(), [(0, Error::Refused(_))]), "{ended:?}");
     queue.renumber(NEW).expect("renumbered");
     let again = send_all(&mut queue);
-    let numbers: Vec<_> = again.iter().map(|copy| sequence(&copy.batch)).collect();
+    let numbers: Vec<_> = again.iter().map(|transmission| sequence(&transmission.batch)).collect();
     assert_eq!(numbers, [(NEW.producer, 0), (NEW.producer, 2)]);
-    assert!(queue.acked(copies[1].ticket).is_none(), "answers to the old numbering match nothing");
+    assert!(queue.acked(transmissions[1].ticket).is_none(), "answers to the old numbering match nothing");
 }
 
 #[tokio::test]
-async fn behind_a_batch_that_may_be_stored_only_what_was_never_in_doubt_is_renumbered() {
+async fn indeterminate_head_renumbers_only_unstored_batches() {
     let mut queue = queue_of(3);
-    let copies = send_all(&mut queue);
-    fail(&mut queue, &copies[0], ErrorReason::Indeterminate);
-    fail(&mut queue, &copies[1], ErrorReason::Unavailable);
-    fail(&mut queue, &copies[2], ErrorReason::Throttled);
+    let transmissions = send_all(&mut queue);
+    fail(&mut queue, &transmissions[0], ErrorReason::Indeterminate);
+    fail(&mut queue, &transmissions[1], ErrorReason::Unavailable);
+    fail(&mut queue, &transmissions[2], ErrorReason::Throttled);
     queue.settle().expect("settled");
     let ended = queue.break_off(Some(refused(ErrorReason::TopicSealed).error().clone()));
     let unknown: Vec<u64> = ended
@@ -129,13 +129,13 @@ async fn behind_a_batch_that_may_be_stored_only_what_was_never_in_doubt_is_renum
 }
 
 #[tokio::test]
-async fn an_unknown_producer_proves_that_nothing_is_stored() {
+async fn unknown_producer_proves_nothing_is_stored() {
     let mut queue = queue_of(2);
-    let copies = send_all(&mut queue);
+    let transmissions = send_all(&mut queue);
     queue.lost(&Error::Closed);
     queue.settle().expect("settled");
     let again = send_all(&mut queue);
-    assert_eq!(copies[0].batch, again[0].batch);
+    assert_eq!(transmissions[0].batch, again[0].batch);
     fail(&mut queue, &again[0], ErrorReason::UnknownProducer);
     fail(&mut queue, &again[1], ErrorReason::UnknownProducer);
     assert!(matches!(queue.settle(), Some((Verdict::Renew, _))));
@@ -145,11 +145,11 @@ async fn an_unknown_producer_proves_that_nothing_is_stored() {
 }
 
 #[tokio::test]
-async fn what_is_lost_may_be_stored_and_what_never_left_is_not() {
+async fn lost_batch_is_indeterminate_and_unsent_batch_is_not() {
     let mut queue = queue_of(2);
-    let copies = send_all(&mut queue);
-    queue.failed(copies[0].ticket, copies[0].attempt, Trouble::unsent());
-    queue.failed(copies[1].ticket, copies[1].attempt, Trouble::lost(Failure::default()));
+    let transmissions = send_all(&mut queue);
+    queue.failed(transmissions[0].ticket, transmissions[0].attempt, SendFailure::unsent());
+    queue.failed(transmissions[1].ticket, transmissions[1].attempt, SendFailure::lost(Failure::default()));
     queue.settle().expect("settled");
     let ended = queue.abandon(&Error::Closed);
     assert!(matches!(ended.as_slice(), [(0, Error::Closed), (1, Error::Indeterminate { .. })]), "{ended:?}");

@@ -1,4 +1,4 @@
-//! How a producer behaves.
+//! Producer settings and their validation.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use meridian_model::{Codec, Region, limits};
 
 use crate::Error;
 
-/// The knobs of one producer.
+/// The settings of one producer.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
     pub(super) name: Option<String>,
@@ -16,10 +16,10 @@ pub(super) struct Settings {
     pub(super) batch_messages_max: u32,
     pub(super) linger: Duration,
     pub(super) in_flight_max: usize,
-    /// None: [`buffer_bytes`] says.
+    /// `None` selects the default of [`buffer_bytes`].
     pub(super) buffer_bytes_max: Option<usize>,
     pub(super) delivery_timeout: Duration,
-    /// None: as the namespace says.
+    /// Empty means all regions of the namespace.
     pub(super) regions: BTreeSet<Region>,
 }
 
@@ -40,7 +40,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Refuses what the cluster would refuse anyway.
+    /// Rejects settings that the cluster would reject anyway.
     pub(super) fn check(&self) -> Result<(), Error> {
         if let Some(name) = &self.name {
             meridian_model::name::check("producer", name)
@@ -56,18 +56,18 @@ impl Settings {
             let most = limits::REGIONS_MAX;
             return Err(Error::invalid(
                 "regions",
-                format!("{} are named, the most is {most}", self.regions.len()),
+                format!("{} regions exceed the limit of {most}", self.regions.len()),
             ));
         }
         if self.delivery_timeout.is_zero() {
-            return Err(Error::invalid("delivery_timeout", "must be above zero"));
+            return Err(Error::invalid("delivery_timeout", "must be greater than zero"));
         }
         Ok(())
     }
 }
 
-/// The buffer of a producer that says nothing else. Many partitions share it, and a round costs the nodes about the same
-/// however little is in it: each partition can have a quarter of a full batch.
+/// The default buffer size. All partitions share the buffer, and a Raft round costs about the same however small the
+/// batch, so each partition gets room for a quarter of a full batch.
 pub(super) fn buffer_bytes(partitions: u32) -> usize {
     const PARTITION_BYTES: usize = 128 * 1024;
     const BUFFER_BYTES: (usize, usize) = (32 * 1024 * 1024, 128 * 1024 * 1024);
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_buffer_grows_with_the_partitions_within_bounds() {
+    fn default_buffer_scales_with_partitions() {
         const MIB: usize = 1024 * 1024;
         let buffers = [0, 6, 256, 512, 1_024, u32::MAX].map(buffer_bytes);
         assert_eq!(buffers, [32 * MIB, 32 * MIB, 32 * MIB, 64 * MIB, 128 * MIB, 128 * MIB]);

@@ -1,4 +1,4 @@
-//! What an unsuccessful answer to a batch means.
+//! Classifies the failure of a batch and decides how to react.
 
 use std::time::Duration;
 
@@ -6,38 +6,38 @@ use meridian_proto::v1::{ErrorReason, Failure};
 
 use crate::Error;
 
-/// Refusals that pass by themselves when a node is behind are believed after so many repetitions.
+/// Rejections that a lagging node may give in error are accepted as final after this many repetitions.
 const SOFT_REFUSALS_MAX: u32 = 5;
 
-/// Why a copy of a batch was not acked.
+/// Why a transmission was not acked.
 #[derive(Clone, Debug)]
-pub(super) enum Trouble {
-    /// A node answered.
+pub(super) enum SendFailure {
+    /// A node answered with an error.
     Refused(Error),
-    /// The connection ended, or the answer is overdue: anything may have happened.
+    /// The connection ended or the answer is overdue, so the outcome is unknown.
     Lost(Error),
 }
 
-/// What to do about the oldest batch, and so about all of them.
+/// What to do about the oldest batch, and therefore about all of them.
 #[derive(Debug)]
 pub(super) enum Verdict {
-    /// Send the same again, after a pause of at least `after`.
+    /// Resend unchanged, after a pause of at least `after`.
     Again {
         after: Duration,
-        /// Ask anew who leads, and take another connection.
+        /// Look up the leader and choose a stream again.
         reroute: bool,
-        /// Counts against the refusals that are expected to pass.
+        /// Counts towards the limit on transient rejections.
         soft: bool,
     },
-    /// The cluster does not know this identity, so nothing of it is stored: take a new one.
+    /// The cluster does not know this identity, so none of its batches is stored. Open a new one.
     Renew,
-    /// It is stored; where is no longer known.
+    /// The batch is stored, at an offset that is no longer known.
     StoredSomewhere(Error),
     /// A newer epoch exists.
     Fenced { current_epoch: Option<u32>, error: Error },
-    /// It will never be stored.
+    /// The batch will never be stored.
     Refused(Error),
-    /// Nothing for this topic will ever be stored.
+    /// The topic is deleted, so no batch will ever be stored.
     TopicGone(Error),
 }
 
@@ -51,12 +51,12 @@ impl Verdict {
     }
 }
 
-impl Trouble {
+impl SendFailure {
     pub(super) fn refused(failure: Failure) -> Self {
-        Trouble::Refused(failure.into())
+        SendFailure::Refused(failure.into())
     }
 
-    /// It never left, so its outcome is known: try another connection.
+    /// The batch was never sent, so it is certainly not stored and can go to another stream.
     pub(super) fn unsent() -> Self {
         Self::refused(Failure::new(
             ErrorReason::NotLeader,
@@ -65,50 +65,50 @@ impl Trouble {
     }
 
     pub(super) fn lost(failure: Failure) -> Self {
-        Trouble::Lost(failure.into())
+        SendFailure::Lost(failure.into())
     }
 
     pub(super) fn error(&self) -> &Error {
         match self {
-            Trouble::Refused(error) | Trouble::Lost(error) => error,
+            SendFailure::Refused(error) | SendFailure::Lost(error) => error,
         }
     }
 
-    /// Whether this copy may be in the log all the same. `UNAVAILABLE` counts: a node that forwarded the batch
-    /// and lost its answer may say so.
+    /// Whether this transmission may be in the log despite the failure. `UNAVAILABLE` counts, because a node that
+    /// forwarded the batch and lost the answer may return it.
     pub(super) fn may_be_stored(&self) -> bool {
         use ErrorReason::*;
         match self {
-            Trouble::Lost(_) => true,
-            Trouble::Refused(error) => matches!(
+            SendFailure::Lost(_) => true,
+            SendFailure::Refused(error) => matches!(
                 error.refusal(),
                 None | Some(Unavailable | ReplicaUnavailable | Indeterminate | Internal | Unspecified)
             ),
         }
     }
 
-    /// The meaning for the oldest batch. `as_head`: nothing unanswered was before it when it was sent.
+    /// Returns the verdict for the oldest batch. `as_head` means that no unanswered batch preceded it when it was sent.
     pub(super) fn judge(&self, as_head: bool, soft_refusals: u32) -> Verdict {
         use ErrorReason::*;
         let (error, refused) = match self {
-            Trouble::Refused(error @ Error::Refused(refused)) => (error, refused),
+            SendFailure::Refused(error @ Error::Refused(refused)) => (error, refused),
             _ => return Verdict::Again { after: Duration::ZERO, reroute: true, soft: false },
         };
         let after = refused.retry_after;
-        let believed = soft_refusals >= SOFT_REFUSALS_MAX;
+        let is_final = soft_refusals >= SOFT_REFUSALS_MAX;
         match refused.reason {
             NotLeader => Verdict::Again { after: Duration::ZERO, reroute: true, soft: false },
             Unavailable | ReplicaUnavailable | Indeterminate | Internal | Protocol | Unspecified => {
                 Verdict::Again { after, reroute: true, soft: false }
             }
             Throttled | DiskFull | TooManyProducers => Verdict::Again { after, reroute: false, soft: false },
-            // A batch before it was refused and is acked by now.
+            // An earlier batch was rejected, and has been acked since.
             SequenceGap if !as_head => Verdict::again_at_once(),
-            // A node that has just begun to lead, or has not heard of the topic, may be behind.
-            SequenceGap | NotFound if !believed => {
+            // A new leader, or a node that has not learned of the topic yet, may be lagging.
+            SequenceGap | NotFound if !is_final => {
                 Verdict::Again { after: Duration::from_millis(50), reroute: true, soft: true }
             }
-            UnknownProducer | TokenExpired if !believed => Verdict::Renew,
+            UnknownProducer | TokenExpired if !is_final => Verdict::Renew,
             DuplicateBeyondWindow => Verdict::StoredSomewhere(error.clone()),
             StaleEpoch => {
                 let current_epoch = refused.number("current").and_then(|epoch| u32::try_from(epoch).ok());

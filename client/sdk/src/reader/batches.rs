@@ -1,10 +1,10 @@
-//! Reading by whole batches.
+//! Reads whole batches.
 
 use super::{BatchItem, Source};
 use crate::Error;
 use futures::StreamExt;
 
-/// Reads batches as they were published: the cheapest way, for copying and checking. Dropping it ends the reading.
+/// Reads batches as they were published, which is the cheapest way to copy or verify a log. Dropping it stops the read.
 pub struct BatchReader {
     source: Source,
 }
@@ -14,7 +14,8 @@ impl BatchReader {
         Self { source }
     }
 
-    /// The next batch or report; `None` at the end of the log (never, when following). Cancellation safe.
+    /// Returns the next batch or skipped range, or `None` at the end of the log (never when following). Cancellation
+    /// safe.
     pub async fn next(&mut self) -> Option<Result<BatchItem, Error>> {
         loop {
             match self.source.chunks.next().await? {

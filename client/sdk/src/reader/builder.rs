@@ -1,4 +1,4 @@
-//! Setting up a reader.
+//! The reader builder.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,15 +10,15 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::partition::{PartitionTask, Place, Plan};
+use super::partition::{PartitionTask, Position, ReaderContext};
 use super::{BatchReader, Reader, Source, Start};
 use crate::client::Shared;
 use crate::{CausalToken, Client, Error};
 
-/// Pieces that a partition may be ahead of the application. A piece is one batch.
+/// Maximum chunks prefetched per partition. A chunk is one batch.
 const CHUNKS_AHEAD_MAX: usize = 8;
 
-/// A reader before it is opened.
+/// Configures and opens a [`Reader`] or [`BatchReader`]. Created by [`Client::reader`].
 #[must_use = "a reader is opened by `open` or `open_batches`"]
 pub struct ReaderBuilder {
     shared: Arc<Shared>,
@@ -53,74 +53,77 @@ impl ReaderBuilder {
         }
     }
 
-    /// Only this partition. Default: all that exist when the reader is opened, in no order among each other.
+    /// Reads only this partition. Default: all partitions that exist at opening, with no order between them.
     pub fn partition(mut self, partition: u32) -> Self {
         self.partition = Some(partition);
         self
     }
 
-    /// Where to begin. Default: earliest.
+    /// Sets the start position. Default: [`Start::Earliest`].
     pub fn start(mut self, start: Start) -> Self {
         self.start = start;
         self
     }
 
-    /// Wait for more at the end of the log. Default: end there.
+    /// Waits for new messages at the end of the log instead of ending. Default: `false`.
     pub fn follow(mut self, follow: bool) -> Self {
         self.follow = follow;
         self
     }
 
-    /// Read what the copy on this node has applied, instead of asking the leader: for checks.
+    /// Reads what the replica on `node` has applied instead of reading from the leader. Intended for verification.
     pub fn replica(mut self, node: NodeId) -> Self {
         self.replica = Some(node);
         self
     }
 
-    /// Read from copies in this zone, where there are some that answer: cheaper and nearer than the leader, which may be in
-    /// another zone. A copy is a moment behind its leader, and up to a second where nobody has read it lately. Where a
-    /// partition has none in the zone its leader is read.
+    /// Prefers reachable replicas in `zone`, which can be nearer and cheaper than a leader in another zone. A partition
+    /// without one is read from its leader.
+    ///
+    /// A follower lags slightly behind its leader, by up to a second if it has not been read recently.
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.zone = Some(zone.into()).filter(|zone| !zone.is_empty());
         self
     }
 
-    /// Read everything that a token stands for: the reading begins once all of it has come to this region, within the
-    /// [`ReaderBuilder::patience`], and no copy is read that lacks some of it.
+    /// Guarantees that the reader sees every message that `token` covers. Opening waits until this region has them all,
+    /// for at most [`ReaderBuilder::patience`], and replicas that lack some are not read.
     pub fn after(mut self, token: CausalToken) -> Self {
         self.after = Some(token);
         self
     }
 
-    /// End after so many records, over all partitions. Does not bound [`ReaderBuilder::open_batches`].
+    /// Ends after this many records across all partitions. Does not apply to [`ReaderBuilder::open_batches`].
     pub fn limit(mut self, records: u64) -> Self {
         self.limit = records;
         self
     }
 
-    /// Whether to begin at the log start, and report what is skipped, where [`Start::Offset`] lies below it.
-    /// Otherwise that is the error `OUT_OF_RANGE`. Default: clamp.
+    /// Sets what happens if a [`Start::Offset`] is below the log start. With `true`, the default, the reader starts at
+    /// the log start and reports the skipped range. With `false` it fails with `OUT_OF_RANGE`.
     pub fn clamp(mut self, clamp: bool) -> Self {
         self.clamp = clamp;
         self
     }
 
-    /// Let the node unpack batches. Default: unpack here, which verifies the checksum end to end.
+    /// Has the node decode batches. By default the client decodes them, which verifies their checksums end to end.
     pub fn unpack_on_node(mut self, unpack: bool) -> Self {
         self.format = if unpack { ReadFormat::Messages } else { ReadFormat::Batches };
         self
     }
 
-    /// How long a partition may stay unreachable before the reading of it fails. Default two minutes.
+    /// Sets how long a partition may be unreachable before reading it fails. Default: 2 minutes.
     pub fn patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
     }
 
-    /// Opens a reader of messages.
+    /// Opens a reader of messages. Cancellation safe.
     ///
-    /// Errors: `NOT_FOUND` for an unknown topic or partition, [`Error::Connect`] or [`Error::Timeout`] when the
-    /// cluster cannot be reached. Cancellation safe.
+    /// # Errors
+    ///
+    /// `NOT_FOUND` for an unknown topic, [`Error::Invalid`] for an unknown partition, and [`Error::Connect`] or
+    /// [`Error::Timeout`] if the cluster is unreachable.
     pub async fn open(self) -> Result<Reader, Error> {
         let limit = self.limit;
         Ok(Reader::new(self.source().await?, limit))
@@ -138,51 +141,52 @@ impl ReaderBuilder {
         let count = route.partition_count();
         let wanted = match self.partition {
             Some(partition) if partition >= count => {
-                let message = format!("{partition}: {} has partitions 0 to {}", self.topic, count - 1);
+                let message =
+                    format!("{partition} is out of range: {} has partitions 0 to {}", self.topic, count - 1);
                 return Err(Error::invalid("partition", message));
             }
             Some(partition) => partition..partition + 1,
             None => 0..count,
         };
-        let plan = Arc::new(Plan {
+        let context = Arc::new(ReaderContext {
             channels: self.shared.channels.separate(),
             topic: self.topic.as_str().into(),
             follow: self.follow,
             replica: self.replica,
             zone: self.zone.clone(),
-            // Only where one partition is read does the bound hold for the node, too.
+            // The node can apply the limit only if a single partition is read.
             limit: if wanted.len() == 1 && self.limit < u64::MAX { self.limit } else { 0 },
             format: self.format,
             patience: self.patience,
             shared: self.shared.clone(),
         });
-        self.arrived().await?;
+        self.await_token().await?;
         let mut chunks = SelectAll::new();
         let mut tasks = JoinSet::new();
         for partition in wanted {
-            let (holds, place) = (self.holds(partition).await?, self.place(partition).await?);
+            let (end_min, position) = (self.end_min(partition).await?, self.position(partition).await?);
             let (out, ready) = mpsc::channel(CHUNKS_AHEAD_MAX);
-            tasks.spawn(PartitionTask::new(plan.clone(), partition, (place, holds), out).run());
+            tasks.spawn(PartitionTask::new(context.clone(), partition, (position, end_min), out).run());
             chunks.push(ReceiverStream::new(ready));
         }
         Ok(Source { chunks, _tasks: tasks })
     }
 
-    /// Waits until everything is here that the reader is to see.
-    async fn arrived(&self) -> Result<(), Error> {
+    /// Waits until this region has reached the causal token, if there is one.
+    async fn await_token(&self) -> Result<(), Error> {
         let Some(token) = &self.after else { return Ok(()) };
         let client = Client { shared: self.shared.clone() };
         match client.await_causal_token(&self.topic, token, self.patience).await? {
             true => Ok(()),
             false => {
-                let what = format!("wait in {} for what a token stands for", self.topic);
+                let what = format!("wait for a causal token of {}", self.topic);
                 Err(Error::Timeout { what, after: self.patience, last: None })
             }
         }
     }
 
-    /// What a copy must have to be read in place of the leader's.
-    async fn holds(&self, partition: u32) -> Result<Offset, Error> {
+    /// The end offset that a replica must have reached to be read instead of the leader.
+    async fn end_min(&self, partition: u32) -> Result<Offset, Error> {
         match (&self.after, &self.zone) {
             (Some(_), Some(_)) => {
                 Client { shared: self.shared.clone() }.end_offset(&self.topic, partition, true).await
@@ -191,12 +195,12 @@ impl ReaderBuilder {
         }
     }
 
-    /// "Latest" is settled now, so that a connection lost before the first message loses none.
-    async fn place(&self, partition: u32) -> Result<Place, Error> {
+    /// Resolves `Latest` to an offset now, so that losing the connection before the first message skips nothing.
+    async fn position(&self, partition: u32) -> Result<Position, Error> {
         Ok(match self.start {
-            Start::Earliest => Place::Earliest,
-            Start::Offset(offset) => Place::Offset { offset, clamp: self.clamp },
-            Start::Time(time) => Place::Time(time),
+            Start::Earliest => Position::Earliest,
+            Start::Offset(offset) => Position::Offset { offset, clamp: self.clamp },
+            Start::Time(time) => Position::Time(time),
             Start::Latest => {
                 let replica_node = self.replica.map(|node| node.0);
                 let request = GetLogRequest {
@@ -206,7 +210,7 @@ impl ReaderBuilder {
                     replica_node,
                 };
                 let log = Client { shared: self.shared.clone() }.log_of(request).await?;
-                Place::Offset { offset: log.end, clamp: true }
+                Position::Offset { offset: log.end, clamp: true }
             }
         })
     }

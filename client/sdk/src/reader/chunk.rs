@@ -1,4 +1,4 @@
-//! A verified piece of a partition, on its way from the partition's task to the reader.
+//! A verified piece of a partition, passed from the partition's task to the reader.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use meridian_model::{Batch, LogId, Offset, UnixMs};
 use super::{BatchItem, Item, Record};
 use crate::Error;
 
-/// One piece.
+/// A skipped range, a batch or decoded records.
 #[derive(Debug)]
 pub(super) enum Chunk {
     Skipped { partition: u32, from: Offset, to: Offset },
@@ -17,21 +17,21 @@ pub(super) enum Chunk {
     Records(Vec<Record>),
 }
 
-/// A batch and where it lies.
+/// A batch and its position in the log.
 #[derive(Debug)]
 pub(super) struct StoredBatch {
     pub(super) topic: Arc<str>,
     pub(super) partition: u32,
     pub(super) log: LogId,
     pub(super) base: Offset,
-    /// Messages before it were delivered before, or not asked for.
+    /// The first offset to deliver. Earlier messages were already delivered or not requested.
     pub(super) from: Offset,
     pub(super) appended_at: UnixMs,
     pub(super) batch: Batch,
 }
 
 impl Chunk {
-    /// Into single messages.
+    /// Decodes the chunk into items.
     pub(super) fn unpack(self, into: &mut VecDeque<Result<Item, Error>>) {
         match self {
             Chunk::Skipped { partition, from, to } => {
@@ -44,7 +44,7 @@ impl Chunk {
         }
     }
 
-    /// As a whole batch, where it is one.
+    /// Returns the chunk as a batch item, unless it holds decoded records.
     pub(super) fn whole(self) -> Option<BatchItem> {
         match self {
             Chunk::Skipped { partition, from, to } => Some(BatchItem::Skipped { partition, from, to }),

@@ -1,34 +1,34 @@
-//! What a reader delivers.
+//! The items that a reader returns.
 
 use bytes::Bytes;
 use meridian_model::{Batch, LogId, MessageId, Offset, ProducerId, UnixMs};
 
-/// Where to begin.
+/// The start position of a reader or subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
-    /// The oldest message kept.
+    /// The oldest retained message.
     #[default]
     Earliest,
-    /// Only what is appended after the reader was opened.
+    /// The end of the log, so that only messages appended afterwards are returned.
     Latest,
-    /// This offset of each partition read.
+    /// This offset, in each selected partition.
     Offset(Offset),
     /// The first message appended at or after this time.
     Time(UnixMs),
 }
 
-/// One step of a reading.
+/// An item returned by a [`Reader`](super::Reader).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
     /// A message.
     Record(Record),
-    /// Retention removed these offsets before they were read: from `from` up to, not including, `to`.
+    /// Retention removed the offsets `from..to` before they were read.
     Skipped {
-        /// The partition.
+        /// The partition number.
         partition: u32,
-        /// The first offset that is gone.
+        /// The first removed offset.
         from: Offset,
-        /// The first offset that is there.
+        /// The first offset after the removed range.
         to: Offset,
     },
 }
@@ -36,64 +36,64 @@ pub enum Item {
 /// A stored message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The topic, as the reader was told.
+    /// The topic name as it was given to the builder.
     pub topic: std::sync::Arc<str>,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// The history of the partition it belongs to.
+    /// The id of the partition's log.
     pub log: LogId,
-    /// Its position.
+    /// The offset in the partition.
     pub offset: Offset,
-    /// When the leader appended it.
+    /// When the leader appended the message.
     pub appended_at: UnixMs,
-    /// Who sent it; nil: nobody in particular.
+    /// The id of the producer, or nil if the message was published without one.
     pub producer: ProducerId,
     /// The producer's epoch.
     pub epoch: u32,
-    /// Its number in the producer's sequence in this partition.
+    /// The producer's sequence number for the message in this partition.
     pub sequence: u64,
-    /// Its key.
+    /// The key, if any.
     pub key: Option<Bytes>,
-    /// Small named values.
+    /// The properties, as pairs of name and value.
     pub properties: Vec<(String, Bytes)>,
-    /// What the application sent.
+    /// The payload.
     pub body: Bytes,
-    /// Subscriptions get it not before; zero: nothing was said. Readers get it all the same.
+    /// The earliest delivery time for subscriptions, or zero if none was set. Readers ignore it.
     pub deliver_at: UnixMs,
-    /// Subscriptions get it not after; zero: nothing was said. Readers get it all the same.
+    /// The expiry time for subscriptions, or zero if none was set. Readers ignore it.
     pub expire_at: UnixMs,
 }
 
 impl Record {
-    /// The message's name for ever.
+    /// Returns the permanent id of the message.
     pub fn id(&self) -> MessageId {
         MessageId { log: self.log, offset: self.offset }
     }
 }
 
-/// One step of a reading by batches.
+/// An item returned by a [`BatchReader`](super::BatchReader).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchItem {
-    /// A batch as it was published, its checksums verified.
+    /// A batch as it was published, with its checksums verified.
     Batch {
-        /// The partition.
+        /// The partition number.
         partition: u32,
-        /// The history of the partition it belongs to.
+        /// The id of the partition's log.
         log: LogId,
-        /// The offset of its first message; may lie before the offset asked for.
+        /// The offset of its first message, which may precede the requested start.
         base: Offset,
-        /// When the leader appended it.
+        /// When the leader appended the message.
         appended_at: UnixMs,
         /// The batch.
         batch: Batch,
     },
-    /// As in [`Item::Skipped`].
+    /// Retention removed the offsets `from..to` before they were read.
     Skipped {
-        /// The partition.
+        /// The partition number.
         partition: u32,
-        /// The first offset that is gone.
+        /// The first removed offset.
         from: Offset,
-        /// The first offset that is there.
+        /// The first offset after the removed range.
         to: Offset,
     },
 }

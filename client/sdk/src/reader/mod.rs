@@ -1,8 +1,7 @@
-//! Reading: every message once, in offset order per partition, through leader changes.
+//! Reads a topic as a log: every message once, in offset order per partition, across leader changes.
 //!
-//! Each partition is read by a task of its own that remembers the next offset and begins there again when its
-//! stream ends; so nothing is left out and nothing comes twice. What retention removed before it was read is
-//! reported, never passed over in silence.
+//! Each partition has its own task, which tracks the next offset and resumes there when its stream ends, so no message
+//! is missed or repeated. Offsets that retention removed before they were read are reported as [`Item::Skipped`].
 
 mod batches;
 mod builder;
@@ -26,20 +25,22 @@ pub use item::{BatchItem, Item, Record, Start};
 use crate::Error;
 use chunk::Chunk;
 
-/// What the tasks of the partitions deliver.
+/// The merged output of the partition tasks.
 struct Source {
     chunks: SelectAll<ReceiverStream<Result<Chunk, Error>>>,
     /// Aborts the tasks when the reader is dropped.
     _tasks: JoinSet<()>,
 }
 
-/// Reads messages. Also a [`Stream`]. Dropping it ends the reading.
+/// Reads the messages of a topic. It also implements [`Stream`]. Dropping it stops the read.
 ///
-/// Errors: a partition that cannot go on yields one error and ends; the others go on.
+/// # Errors
+///
+/// A partition that fails permanently yields one error and ends, while the others continue.
 pub struct Reader {
     source: Source,
     ready: VecDeque<Result<Item, Error>>,
-    /// Records still to be delivered.
+    /// The number of records left until the limit.
     left: u64,
 }
 
@@ -48,8 +49,8 @@ impl Reader {
         Self { source, ready: VecDeque::new(), left: limit }
     }
 
-    /// The next record or report; `None` at the end of the log (never, when following) or after the limit.
-    /// Cancellation safe.
+    /// Returns the next record or skipped range. Returns `None` at the limit, or at the end of the log unless the
+    /// reader follows it. Cancellation safe.
     pub async fn next(&mut self) -> Option<Result<Item, Error>> {
         StreamExt::next(self).await
     }

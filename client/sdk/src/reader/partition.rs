@@ -1,4 +1,4 @@
-//! The task that reads one partition and takes up where it was whenever its stream ends.
+//! The task that reads one partition and resumes whenever its stream ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,144 +22,158 @@ use crate::client::Shared;
 use crate::metadata::log_id;
 use crate::{Client, Error};
 
-/// What all partitions of a reader have in common.
-pub(super) struct Plan {
+/// State shared by all partitions of a reader.
+pub(super) struct ReaderContext {
     pub(super) shared: Arc<Shared>,
     /// The reader's own connections.
     pub(super) channels: Channels,
     pub(super) topic: Arc<str>,
     pub(super) follow: bool,
     pub(super) replica: Option<NodeId>,
-    /// Whose copies are preferred.
+    /// The zone whose replicas are preferred.
     pub(super) zone: Option<String>,
-    /// 0: no bound.
+    /// The maximum number of messages, or 0 for no limit.
     pub(super) limit: u64,
     pub(super) format: ReadFormat,
     pub(super) patience: Duration,
 }
 
-/// Where the reading stands.
+/// The position of the next read.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Place {
+pub(super) enum Position {
     Earliest,
     Time(UnixMs),
     Offset { offset: Offset, clamp: bool },
 }
 
-/// Why a stream is over.
+/// Why a stream ended.
 enum End {
-    /// The end of the log, or the reader is gone.
+    /// The end of the log was reached, or the reader was dropped.
     Done,
-    /// The node ended a stream that follows.
+    /// The node ended a stream that follows the log.
     Closed,
     Failed(Error),
 }
 
 pub(super) struct PartitionTask {
-    plan: Arc<Plan>,
+    context: Arc<ReaderContext>,
     partition: u32,
-    place: Place,
-    /// The history, once known.
+    position: Position,
+    /// The log id, once known.
     log: Option<LogId>,
     delivered: u64,
     out: mpsc::Sender<Result<Chunk, Error>>,
     backoff: Backoff,
-    /// When the stream last brought something.
+    /// When the last response arrived.
     alive: Instant,
     leader: Option<String>,
-    /// The copy that is read instead of the leader's.
-    copy: Option<NodeId>,
-    /// Copies that end below are not read.
-    holds: Offset,
+    /// The replica that is read instead of the leader.
+    replica: Option<NodeId>,
+    /// Replicas whose log ends below this offset are not read.
+    end_min: Offset,
 }
 
 impl PartitionTask {
     pub(super) fn new(
-        plan: Arc<Plan>,
+        context: Arc<ReaderContext>,
         partition: u32,
-        (place, holds): (Place, Offset),
+        (position, end_min): (Position, Offset),
         out: mpsc::Sender<Result<Chunk, Error>>,
     ) -> Self {
         let (log, backoff, alive) = (None, Backoff::default(), Instant::now());
-        let (leader, copy) = (None, plan.replica);
-        Self { plan, partition, place, log, delivered: 0, out, backoff, alive, leader, copy, holds }
+        let (leader, replica) = (None, context.replica);
+        Self {
+            context,
+            partition,
+            position,
+            log,
+            delivered: 0,
+            out,
+            backoff,
+            alive,
+            leader,
+            replica,
+            end_min,
+        }
     }
 
-    /// Until the end of the log, an error that no retry cures, or the reader is dropped.
+    /// Runs until the end of the log, a permanent error, or the reader is dropped.
     pub(super) async fn run(mut self) {
         loop {
             let address = self.address().await;
             let error = match self.read_from(&address).await {
                 End::Done => return,
-                End::Closed => Failure::new(ErrorReason::Unavailable, "the node ended the stream").into(),
+                End::Closed => {
+                    Failure::new(ErrorReason::Unavailable, format!("{address} closed the read stream")).into()
+                }
                 End::Failed(error) => error,
             };
-            if !self.is_passing(&error) {
+            if !self.is_transient(&error) {
                 let _ = self.out.send(Err(error)).await;
                 return;
             }
-            tracing::debug!(topic = %self.plan.topic, partition = self.partition, %address, %error, "reading again");
-            if self.alive.elapsed() >= self.plan.patience {
-                let what = format!("read {} partition {}", self.plan.topic, self.partition);
-                let (after, last) = (self.plan.patience, Some(Box::new(error)));
+            tracing::debug!(topic = %self.context.topic, partition = self.partition, %address, %error, "retrying read");
+            if self.alive.elapsed() >= self.context.patience {
+                let what = format!("read {} partition {}", self.context.topic, self.partition);
+                let (after, last) = (self.context.patience, Some(Box::new(error)));
                 let _ = self.out.send(Err(Error::Timeout { what, after, last })).await;
                 return;
             }
-            self.plan.channels.turn();
+            self.context.channels.rotate();
             let known = redirect(&error).filter(|_| self.backoff.attempts() == 0);
-            let pause = self.backoff.next(Duration::ZERO, &self.plan.shared.random);
+            let pause = self.backoff.next(Duration::ZERO, &self.context.shared.random);
             if known.is_none() {
                 tokio::time::sleep(pause).await;
-                // Its failure shows when the next address does not answer either.
-                let _ = self.plan.shared.lookup_again(&self.plan.topic).await;
+                // A failed lookup surfaces when the next address does not answer either.
+                let _ = self.context.shared.lookup_again(&self.context.topic).await;
             }
             self.leader = known;
         }
     }
 
-    /// A copy in the zone that is preferred. A failure of its own makes its node suspect, and then the leader is read.
-    async fn near(&mut self) -> Option<String> {
-        let zone = self.plan.zone.as_ref().filter(|_| self.plan.replica.is_none())?;
-        let route = self.plan.shared.route(&self.plan.topic).await.ok()?;
-        let passes = |address: &str| !self.plan.channels.is_suspect(address);
-        let near =
-            route.copy_in(zone, self.partition, passes).map(|(node, address)| (node, address.to_owned()));
-        self.copy = None;
-        let (node, address) = near?;
+    /// Selects a replica in the preferred zone. If it fails, its node becomes suspect and the leader is read instead.
+    async fn zone_replica(&mut self) -> Option<String> {
+        let zone = self.context.zone.as_ref().filter(|_| self.context.replica.is_none())?;
+        let route = self.context.shared.route(&self.context.topic).await.ok()?;
+        let passes = |address: &str| !self.context.channels.is_suspect(address);
+        let zone_replica =
+            route.replica_in(zone, self.partition, passes).map(|(node, address)| (node, address.to_owned()));
+        self.replica = None;
+        let (node, address) = zone_replica?;
         if !self.has_enough(node).await {
             return None;
         }
-        self.copy = Some(node);
+        self.replica = Some(node);
         Some(address)
     }
 
     async fn has_enough(&self, node: NodeId) -> bool {
-        let client = Client { shared: self.plan.shared.clone() };
-        let log = async { client.get_log_of_replica(&self.plan.topic, self.partition, node).await };
-        self.holds == Offset(0) || log.await.is_ok_and(|log| log.end >= self.holds)
+        let client = Client { shared: self.context.shared.clone() };
+        let log = async { client.get_log_of_replica(&self.context.topic, self.partition, node).await };
+        self.end_min == Offset(0) || log.await.is_ok_and(|log| log.end >= self.end_min)
     }
 
-    /// A near copy, the leader, the replica's node, or anyone: a node that is asked for what another one has forwards.
+    /// Selects a replica in the zone, the leader, the requested replica's node, or else any node, which forwards.
     async fn address(&mut self) -> String {
-        if let Some(near) = self.near().await {
-            return near;
+        if let Some(zone_replica) = self.zone_replica().await {
+            return zone_replica;
         }
         let wanted = match self.leader.take() {
             Some(leader) => Some(leader),
-            None => self.plan.shared.route(&self.plan.topic).await.ok().and_then(|route| {
-                match self.plan.replica {
+            None => self.context.shared.route(&self.context.topic).await.ok().and_then(|route| {
+                match self.context.replica {
                     Some(node) => route.nodes.get(&node).cloned(),
                     None => route.leader_address(self.partition).map(String::from),
                 }
             }),
         };
-        let usable = wanted.filter(|address| !self.plan.channels.is_suspect(address));
-        usable.unwrap_or_else(|| self.plan.channels.anyone())
+        let usable = wanted.filter(|address| !self.context.channels.is_suspect(address));
+        usable.unwrap_or_else(|| self.context.channels.any_node())
     }
 
-    /// Whether trying again can help. What is there when a reading begins, and what is behind for a moment on a
-    /// new leader or a replica, differ: once something was read, being "out of range" passes.
-    fn is_passing(&self, error: &Error) -> bool {
+    /// Whether a retry can help. `OUT_OF_RANGE` is permanent at the start of a read. Once something has been read, it
+    /// only means that a new leader or a replica is briefly lagging.
+    fn is_transient(&self, error: &Error) -> bool {
         let Error::Refused(refused) = error else {
             return matches!(error, Error::Connect { .. } | Error::Timeout { .. });
         };
@@ -185,7 +199,7 @@ impl PartitionTask {
                         Err(error) => return End::Failed(error),
                     }
                 }
-                Ok(None) if self.plan.follow => return End::Closed,
+                Ok(None) if self.context.follow => return End::Closed,
                 Ok(None) => return End::Done,
                 Err(status) => return End::Failed(self.status(address, &status)),
             }
@@ -193,34 +207,34 @@ impl PartitionTask {
     }
 
     async fn open(&self, address: &str) -> Result<Streaming<ReadResponse>, Error> {
-        let (start, clamp) = match self.place {
-            Place::Earliest => (WireStart::Earliest(true), true),
-            Place::Time(time) => (WireStart::TimeMs(time.0), true),
-            Place::Offset { offset, clamp } => (WireStart::Offset(offset.0), clamp),
+        let (start, clamp) = match self.position {
+            Position::Earliest => (WireStart::Earliest(true), true),
+            Position::Time(time) => (WireStart::TimeMs(time.0), true),
+            Position::Offset { offset, clamp } => (WireStart::Offset(offset.0), clamp),
         };
-        let messages_max = match self.plan.limit {
+        let messages_max = match self.context.limit {
             0 => 0,
             limit => limit.saturating_sub(self.delivered).max(1),
         };
         let request = ReadRequest {
-            topic: self.plan.topic.to_string(),
+            topic: self.context.topic.to_string(),
             partition: self.partition,
-            follow: self.plan.follow,
-            format: self.plan.format as i32,
-            replica_node: self.copy.map(|node| node.0),
+            follow: self.context.follow,
+            format: self.context.format as i32,
+            replica_node: self.replica.map(|node| node.0),
             messages_max,
             clamp,
             start: Some(start),
         };
-        let channel = self.plan.channels.get(address).await?;
+        let channel = self.context.channels.get(address).await?;
         let mut client = ReadServiceClient::new(channel).max_decoding_message_size(limits::RPC_BYTES_MAX);
         let opening = client.read(request);
-        match tokio::time::timeout(self.plan.shared.config.attempt_timeout, opening).await {
+        match tokio::time::timeout(self.context.shared.config.attempt_timeout, opening).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(self.status(address, &status)),
             Err(_) => {
-                self.plan.channels.suspect(address);
-                let why = format!("{address} did not begin to answer in time");
+                self.context.channels.suspect(address);
+                let why = format!("{address} did not open the read stream in time");
                 Err(Failure::new(ErrorReason::Unavailable, why).into())
             }
         }
@@ -228,12 +242,12 @@ impl PartitionTask {
 
     fn status(&self, address: &str, status: &Status) -> Error {
         if is_transport(status) {
-            self.plan.channels.suspect(address);
+            self.context.channels.suspect(address);
         }
         Failure::from_status(status).into()
     }
 
-    /// Verifies and passes on. `false`: the reader is gone, or has all it wanted.
+    /// Verifies a response and passes it on. Returns `false` if the reader was dropped or has reached its limit.
     async fn take(&mut self, response: ReadResponse) -> Result<bool, Error> {
         let log = self.same_log(&response.log_id)?;
         if let Some(range) = response.skipped
@@ -252,57 +266,56 @@ impl PartitionTask {
         if !records.is_empty() && self.out.send(Ok(Chunk::Records(records))).await.is_err() {
             return Ok(false);
         }
-        if let Place::Earliest | Place::Time(_) = self.place
+        if let Position::Earliest | Position::Time(_) = self.position
             && response.next_offset > 0
         {
-            self.place = Place::Offset { offset: Offset(response.next_offset), clamp: true };
+            self.position = Position::Offset { offset: Offset(response.next_offset), clamp: true };
         }
-        Ok(self.plan.limit == 0 || self.delivered < self.plan.limit)
+        Ok(self.context.limit == 0 || self.delivered < self.context.limit)
     }
 
     fn same_log(&mut self, bytes: &[u8]) -> Result<LogId, Error> {
         let now = log_id(bytes)?;
         let was = *self.log.get_or_insert(now);
         if was != now {
-            let (topic, partition) = (self.plan.topic.to_string(), self.partition);
+            let (topic, partition) = (self.context.topic.to_string(), self.partition);
             return Err(Error::LogChanged { topic, partition, was, now });
         }
         Ok(now)
     }
 
     async fn skipped(&mut self, from: Offset, to: Offset) -> bool {
-        let from = match self.place {
-            Place::Offset { offset, .. } => offset.max(from),
+        let from = match self.position {
+            Position::Offset { offset, .. } => offset.max(from),
             _ => from,
         };
         if to <= from {
             return true;
         }
-        self.place = Place::Offset { offset: to, clamp: true };
+        self.position = Position::Offset { offset: to, clamp: true };
         self.out.send(Ok(Chunk::Skipped { partition: self.partition, from, to })).await.is_ok()
     }
 
-    /// Moves the place past offsets `base` to `base + count`. Returns where in them the new ones begin; `None`:
-    /// there are none.
+    /// Advances the position past `base..base + count`. Returns the first new offset in that range, if there is one.
     fn advance(&mut self, base: Offset, count: u64) -> Result<Option<Offset>, Error> {
         let end = base.plus(count);
-        let from = match self.place {
-            Place::Offset { offset, .. } if base > offset => {
-                let (topic, partition) = (self.plan.topic.to_string(), self.partition);
+        let from = match self.position {
+            Position::Offset { offset, .. } if base > offset => {
+                let (topic, partition) = (self.context.topic.to_string(), self.partition);
                 return Err(Error::Gap { topic, partition, expected: offset, got: base });
             }
-            Place::Offset { offset, .. } if end <= offset => return Ok(None),
-            Place::Offset { offset, .. } => offset,
-            Place::Earliest | Place::Time(_) => base,
+            Position::Offset { offset, .. } if end <= offset => return Ok(None),
+            Position::Offset { offset, .. } => offset,
+            Position::Earliest | Position::Time(_) => base,
         };
-        self.place = Place::Offset { offset: end, clamp: true };
+        self.position = Position::Offset { offset: end, clamp: true };
         self.delivered += end.0 - from.0;
         Ok(Some(from))
     }
 
     fn batch(&mut self, log: LogId, stored: WireBatch) -> Result<Option<Chunk>, Error> {
         let base = Offset(stored.base_offset);
-        let (topic, partition) = (self.plan.topic.clone(), self.partition);
+        let (topic, partition) = (self.context.topic.clone(), self.partition);
         let corrupt = |source| Error::Corrupt { topic: topic.to_string(), partition, offset: base, source };
         let batch = Batch::verify(stored.batch).map_err(corrupt)?;
         if batch.header().count != stored.count {
@@ -326,7 +339,7 @@ impl PartitionTask {
             let mut properties: Vec<_> = message.properties.into_iter().collect();
             properties.sort_unstable();
             records.push(Record {
-                topic: self.plan.topic.clone(),
+                topic: self.context.topic.clone(),
                 partition: self.partition,
                 log,
                 offset,

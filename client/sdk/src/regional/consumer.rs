@@ -1,4 +1,4 @@
-//! Consuming in whatever region is in use.
+//! A consumer that follows the client's current region.
 
 use meridian_model::Region;
 
@@ -8,10 +8,10 @@ use crate::{Consumer, ConsumerBuilder, Error};
 
 type SetUp = dyn Fn(ConsumerBuilder) -> ConsumerBuilder + Send + Sync;
 
-/// A message, with what settles it in the region that delivered it.
+/// A message, with the means to settle it in the region that delivered it.
 #[derive(Clone, Debug)]
 pub struct RegionalDelivery {
-    /// Where it was delivered.
+    /// The region that delivered the message.
     pub region: Region,
     /// The message.
     pub message: Delivery,
@@ -19,24 +19,26 @@ pub struct RegionalDelivery {
 }
 
 impl RegionalDelivery {
-    /// The message is done. See [`Settler::ack`].
+    /// Acknowledges the message. See [`Settler::ack`].
     pub fn ack(&self) -> Settling {
         self.settler.ack(&self.message)
     }
 
-    /// The message was not done. See [`Settler::nack`].
+    /// Requests redelivery of the message. See [`Settler::nack`].
     pub fn nack(&self) -> Settling {
         self.settler.nack(&self.message)
     }
 
-    /// The message takes longer. See [`Settler::extend`].
+    /// Renews the message's lease. See [`Settler::extend`].
     pub fn extend(&self) -> Settling {
         self.settler.extend(&self.message)
     }
 }
 
-/// Consumes a subscription that regions share, in whatever region is in use. When that changes, it takes the subscription over
-/// there and goes on where it was: what was acked and not told before the old region was lost is delivered again.
+/// Consumes a replicated subscription in the client's current region.
+///
+/// When the region changes, it takes over the subscription there and continues. Messages whose acks had not been
+/// replicated before the old region was lost are redelivered.
 pub struct RegionalConsumer {
     client: RegionalClient,
     topics: Vec<String>,
@@ -50,7 +52,8 @@ impl RegionalConsumer {
         Self { client, topics, subscription, set_up: Box::new(|builder| builder), now: None }
     }
 
-    /// How the consumer of each region is set up. Say [`ConsumerBuilder::create`] here for one that may not be there yet.
+    /// Sets the function that configures the consumer in each region. Call [`ConsumerBuilder::create`] in it if the
+    /// subscription may not exist yet.
     pub fn set_up(
         mut self,
         set_up: impl Fn(ConsumerBuilder) -> ConsumerBuilder + Send + Sync + 'static,
@@ -59,15 +62,17 @@ impl RegionalConsumer {
         self
     }
 
-    /// The next message, from whatever region is in use. `None`: the consumer was closed there. Cancel safe.
+    /// Returns the next message from the current region, or `None` if the consumer was closed there. Cancellation safe.
     ///
-    /// Errors: as [`Consumer::next`]. `ACTIVE_ELSEWHERE`: somebody took the subscription over in another region; the next
-    /// call takes it back.
+    /// # Errors
+    ///
+    /// The same as [`Consumer::next`]. `ACTIVE_ELSEWHERE` means that another region took over the subscription; the
+    /// next call takes it back.
     pub async fn next(&mut self) -> Option<Result<RegionalDelivery, Error>> {
         loop {
             let number = self.client.number();
             if self.now.as_ref().is_none_or(|(at, _)| *at != number) {
-                // Dropped, it says goodbye in the background, if anybody listens.
+                // Dropping the old consumer closes it in the background, if its region still answers.
                 self.now = None;
                 let opened = tokio::select! {
                     opened = self.open() => opened,

@@ -1,4 +1,6 @@
-//! Several regions, one of them at a time: the preferred one, and another one where that is lost.
+//! Client-side failover between regions.
+//!
+//! A [`RegionalClient`] uses one region at a time: the preferred one, or another if that is lost.
 //!
 //! ```no_run
 //! # async fn demo() -> Result<(), meridian_sdk::Error> {
@@ -21,7 +23,7 @@
 //! ```
 
 mod consumer;
-mod guard;
+mod monitor;
 mod producer;
 
 use std::sync::Arc;
@@ -37,40 +39,44 @@ pub use producer::{InDoubt, MESSAGE_ID, POSSIBLE_DUPLICATE, Published, RegionalP
 
 use crate::{Client, ClientConfig, Error};
 
-/// How long a region may take to show that it works, when a client looks for one.
+/// The timeout of a health probe while the client chooses a region.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// Questions by which it is measured how far a region is.
+/// The number of round-trip probes per region.
 const ROUND_TRIPS: usize = 5;
 
-/// When a client leaves its region.
+/// When a [`RegionalClient`] switches to another region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failover {
-    /// When it is told to: [`RegionalClient::move_to`].
+    /// Only on request, as with [`RegionalClient::move_to`].
     Manual,
-    /// By itself, once a majority of the region's nodes has answered nothing for so long. It does not go back by itself.
+    /// Automatically, once a majority of the region's nodes has been unresponsive for `after`. The client does not fail
+    /// back automatically.
     Automatic {
-        /// How long. Of elections and restarts a region recovers within a few seconds.
+        /// The failover timeout. A region recovers from elections and restarts within a few seconds.
         after: Duration,
     },
 }
 
-/// A client of several regions. Cheap to clone; clones move together.
+/// A client of several regions that uses one at a time. It is cheap to clone, and clones switch regions together.
 #[derive(Clone)]
 pub struct RegionalClient {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    /// In the order in which they are preferred.
+    /// In order of preference.
     regions: Vec<(Region, Client)>,
-    /// The number of the one in use.
+    /// The index of the current region.
     now: watch::Sender<usize>,
 }
 
 impl RegionalClient {
-    /// Uses the first of these regions that works.
+    /// Connects to the first available region, in the given order.
     ///
-    /// Errors: [`Error::Invalid`] without a region or for a malformed address; [`Error::Connect`] where none works.
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if `regions` is empty or an address is malformed, and [`Error::Connect`] if no region is
+    /// available.
     pub async fn connect(
         regions: impl IntoIterator<Item = (Region, ClientConfig)>,
         failover: Failover,
@@ -78,39 +84,41 @@ impl RegionalClient {
         let regions = regions.into_iter().map(|(region, config)| Ok((region, Client::new(config)?)));
         let regions = regions.collect::<Result<Vec<_>, Error>>()?;
         if regions.is_empty() {
-            return Err(Error::invalid("regions", "name at least one"));
+            return Err(Error::invalid("regions", "at least one region is required"));
         }
         let inner = Arc::new(Inner { regions, now: watch::Sender::new(0) });
-        let Some(first) = inner.first_that_works(None).await else {
+        let Some(first) = inner.first_available(None).await else {
             let addresses =
                 inner.regions.iter().flat_map(|(_, client)| client.shared.channels.all()).collect();
-            return Err(Error::Connect { addresses, why: "no region answers".into() });
+            return Err(Error::Connect { addresses, why: "no region is available".into() });
         };
         inner.now.send_replace(first);
         if let Failover::Automatic { after } = failover {
-            tokio::spawn(guard::keep(Arc::downgrade(&inner), after));
+            tokio::spawn(monitor::run(Arc::downgrade(&inner), after));
         }
         Ok(Self { inner })
     }
 
-    /// The region in use, and a client of it alone.
+    /// Returns the current region and a client for that region only.
     pub fn now(&self) -> (Region, Client) {
         let (region, client) = &self.inner.regions[self.number()];
         (region.clone(), client.clone())
     }
 
-    /// Uses another region from now on: producers and consumers follow.
+    /// Switches to `region`. Producers and consumers follow.
     ///
-    /// Errors: [`Error::Invalid`] where it is none of those that were named.
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if it is not one of this client's regions.
     pub fn move_to(&self, region: &Region) -> Result<(), Error> {
         let number = self.inner.regions.iter().position(|(name, _)| name == region);
-        let unknown = || Error::invalid("region", format!("{region} is none of this client's regions"));
+        let unknown = || Error::invalid("region", format!("{region} is not one of this client's regions"));
         self.inner.go(number.ok_or_else(unknown)?);
         Ok(())
     }
 
-    /// Moves to the nearest region that works and that has a topic, by the shortest of a few round trips. Stays where none
-    /// does.
+    /// Switches to the available region with the shortest round trip among those that have `topic`, or stays if there
+    /// is none. Returns the region in use afterwards.
     pub async fn move_to_nearest(&self, topic: &str) -> Region {
         let far = (0..self.inner.regions.len()).map(|number| self.inner.round_trip(number, topic));
         let far = join_all(far).await.into_iter().enumerate();
@@ -121,12 +129,12 @@ impl RegionalClient {
         self.now().0
     }
 
-    /// A producer that publishes in whatever region is in use.
+    /// Returns a producer that publishes in the current region.
     pub fn producer(&self, topic: impl Into<String>) -> RegionalProducer {
         RegionalProducer::new(self.clone(), topic.into())
     }
 
-    /// A consumer of a subscription that regions share, in whatever region is in use. See
+    /// Returns a consumer of a replicated subscription in the current region. See
     /// [`ConsumerBuilder::replicated`](crate::ConsumerBuilder::replicated).
     pub fn consumer<T: Into<String>>(
         &self,
@@ -141,10 +149,10 @@ impl RegionalClient {
         *self.inner.now.borrow()
     }
 
-    /// Until another region is in use than this one.
+    /// Waits until the current region is no longer the one with this index.
     async fn left(&self, number: usize) {
         let mut now = self.inner.now.subscribe();
-        // It lives as long as this client.
+        // The sender lives as long as this client, so this cannot fail.
         let _ = now.wait_for(|now| *now != number).await;
     }
 }
@@ -154,7 +162,7 @@ impl Inner {
         self.now.send_if_modified(|now| {
             let moves = *now != number;
             if moves {
-                tracing::info!(from = %self.regions[*now].0, to = %self.regions[number].0, "another region is in use");
+                tracing::info!(from = %self.regions[*now].0, to = %self.regions[number].0, "switched region");
             }
             *now = number;
             moves
@@ -162,18 +170,18 @@ impl Inner {
     }
 
     /// Whether a majority of a region's nodes answers.
-    async fn works(&self, number: usize, within: Duration) -> bool {
+    async fn is_available(&self, number: usize, within: Duration) -> bool {
         let admin = self.regions[number].1.admin();
-        // What tenants there are is told by a quorum.
+        // Listing tenants needs a quorum.
         matches!(tokio::time::timeout(within, admin.list_tenants()).await, Ok(Ok(_)))
     }
 
-    /// How long a question about a topic takes there and back, at the shortest. `None`: the region does not work, or the
-    /// topic's namespace does not go there.
+    /// The shortest round trip of a request for the topic. `None` if the region is unavailable or does not have the
+    /// topic.
     async fn round_trip(&self, number: usize, topic: &str) -> Option<Duration> {
         let (region, client) = &self.regions[number];
         let admin = client.admin();
-        if !self.works(number, ANSWER_MAX).await {
+        if !self.is_available(number, ANSWER_MAX).await {
             return None;
         }
         let mut shortest = None;
@@ -190,9 +198,9 @@ impl Inner {
         shortest
     }
 
-    async fn first_that_works(&self, besides: Option<usize>) -> Option<usize> {
+    async fn first_available(&self, besides: Option<usize>) -> Option<usize> {
         for number in (0..self.regions.len()).filter(|number| Some(*number) != besides) {
-            if self.works(number, ANSWER_MAX).await {
+            if self.is_available(number, ANSWER_MAX).await {
                 return Some(number);
             }
         }

@@ -1,4 +1,4 @@
-//! Publishing in whatever region is in use.
+//! A producer that follows the client's current region.
 
 use std::sync::Arc;
 
@@ -8,47 +8,50 @@ use tokio::sync::Mutex;
 use super::RegionalClient;
 use crate::{Error, Producer, ProducerBuilder, Receipt};
 
-/// The property that names a message: equal in each copy of it.
+/// The property that holds a message's id under [`InDoubt::SendAgain`]. Duplicates have the same value.
 pub const MESSAGE_ID: &str = "meridian-message-id";
-/// The property of a message that another region may have too: the name of that region.
+/// The property that marks a message as a possible duplicate. Its value is the region that may also have stored it.
 pub const POSSIBLE_DUPLICATE: &str = "meridian-possible-duplicate";
 
-/// What becomes of a message when its region is lost before it has said whether it stored it.
+/// What happens to a message whose outcome is unknown when its region is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum InDoubt {
-    /// It is [`Error::Indeterminate`], and not sent to another region: it arrives from its own one, or never was there.
+    /// Fail with [`Error::Indeterminate`] and do not resend. If the lost region stored the message, it is replicated
+    /// from there.
     #[default]
     Report,
-    /// It is sent again in the next region, and may be stored twice. Each message has a property `meridian-message-id`, and
-    /// the second copy `meridian-possible-duplicate` besides, so that consumers can tell.
+    /// Resend the message in the next region, which may store it twice. So that consumers can deduplicate, every
+    /// message gets the property [`MESSAGE_ID`], and a resent one also gets [`POSSIBLE_DUPLICATE`].
     SendAgain,
 }
 
-/// A message that is stored.
+/// The result of [`RegionalProducer::publish`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Published {
-    /// In this region; others get it from there.
+    /// The region that stored the message. Other regions receive it from there.
     pub region: Region,
-    /// Where it is.
+    /// Its position in that region.
     pub receipt: Receipt,
 }
 
 type SetUp = dyn Fn(ProducerBuilder) -> ProducerBuilder + Send + Sync;
 
-/// Publishes in whatever region is in use. Cheap to clone. Exactly once in each region's log: what is stored in one is never
-/// sent to another, unless it is in doubt and [`InDoubt::SendAgain`] was said.
+/// Publishes in the client's current region. Cheap to clone.
+///
+/// A message appears once in each region's log: one that a region has stored is never sent to another, unless its
+/// outcome is unknown and [`InDoubt::SendAgain`] is set.
 #[derive(Clone)]
 pub struct RegionalProducer {
     client: RegionalClient,
     topic: String,
     set_up: Arc<SetUp>,
     in_doubt: InDoubt,
-    seat: Arc<Mutex<Option<Seat>>>,
+    current: Arc<Mutex<Option<RegionProducer>>>,
 }
 
 /// The producer of one region.
 #[derive(Clone)]
-struct Seat {
+struct RegionProducer {
     number: usize,
     region: Region,
     producer: Producer,
@@ -57,11 +60,12 @@ struct Seat {
 impl RegionalProducer {
     pub(super) fn new(client: RegionalClient, topic: String) -> Self {
         let set_up: Arc<SetUp> = Arc::new(|builder| builder);
-        Self { client, topic, set_up, in_doubt: InDoubt::default(), seat: Arc::default() }
+        Self { client, topic, set_up, in_doubt: InDoubt::default(), current: Arc::default() }
     }
 
-    /// How the producer of each region is set up. A shorter
-    /// [`delivery_timeout`](ProducerBuilder::delivery_timeout) says sooner that a lost region has not stored a message.
+    /// Sets the function that configures the producer in each region. A shorter
+    /// [`delivery_timeout`](ProducerBuilder::delivery_timeout) reveals sooner that a lost region has not stored a
+    /// message.
     pub fn set_up(
         mut self,
         set_up: impl Fn(ProducerBuilder) -> ProducerBuilder + Send + Sync + 'static,
@@ -70,16 +74,18 @@ impl RegionalProducer {
         self
     }
 
-    /// What becomes of a message that is in doubt. Default: that is reported.
+    /// Sets what happens to a message with an unknown outcome. Default: [`InDoubt::Report`].
     pub fn in_doubt(mut self, in_doubt: InDoubt) -> Self {
         self.in_doubt = in_doubt;
         self
     }
 
-    /// Publishes a message and waits until it is stored. Where its region has certainly not stored it and another one is in
-    /// use by then, it is published there.
+    /// Publishes a message and waits until it is stored. If the region certainly did not store it and the client has
+    /// switched regions meanwhile, it is published in the new one. A cancelled call may still store the message.
     ///
-    /// Errors: as [`Producer::send`] and its delivery. Cancelled, it may be stored.
+    /// # Errors
+    ///
+    /// The same as [`Producer::send`] and its [`Delivery`](crate::Delivery).
     pub async fn publish(&self, message: Message) -> Result<Published, Error> {
         let mut message = message;
         if self.in_doubt == InDoubt::SendAgain {
@@ -88,7 +94,7 @@ impl RegionalProducer {
         }
         let mut marked = false;
         loop {
-            let Seat { number, region, producer } = self.seat().await?;
+            let RegionProducer { number, region, producer } = self.current().await?;
             let sent = async { producer.send(message.clone()).await?.await };
             let left = async {
                 match self.in_doubt {
@@ -102,7 +108,10 @@ impl RegionalProducer {
                     Ok(receipt) => return Ok(Published { region, receipt }),
                     Err(error) => error,
                 },
-                () = left => Error::Indeterminate { what: "publish".into(), last: None },
+                () = left => {
+                    let what = format!("publish to {} in region {region}", self.topic);
+                    Error::Indeterminate { what, last: None }
+                }
             };
             let in_doubt = matches!(error, Error::Indeterminate { .. });
             let stays = self.client.number() == number;
@@ -115,12 +124,12 @@ impl RegionalProducer {
         }
     }
 
-    /// The producer of the region in use.
-    async fn seat(&self) -> Result<Seat, Error> {
-        let mut seat = self.seat.lock().await;
+    /// Returns the producer of the current region, opening it if necessary.
+    async fn current(&self) -> Result<RegionProducer, Error> {
+        let mut current = self.current.lock().await;
         loop {
             let number = self.client.number();
-            if let Some(known) = seat.as_ref().filter(|known| known.number == number) {
+            if let Some(known) = current.as_ref().filter(|known| known.number == number) {
                 return Ok(known.clone());
             }
             let (region, client) = self.client.now();
@@ -130,7 +139,7 @@ impl RegionalProducer {
                 () = self.client.left(number) => continue,
             };
             let producer = opened?;
-            return Ok(seat.insert(Seat { number, region, producer }).clone());
+            return Ok(current.insert(RegionProducer { number, region, producer }).clone());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reaching the cluster, the seam to the network, the admin calls, and one publish in one call.
+//! Tests of connecting, custom connectors, admin calls and `publish_once`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use meridian_sdk::{
 };
 
 #[tokio::test]
-async fn nobody_there_is_an_error_that_names_the_address() {
+async fn connect_error_names_the_address() {
     let config = ClientConfig::new(["127.0.0.1:1"]);
     match Client::connect(config).await {
         Err(error @ Error::Connect { .. }) => {
@@ -37,9 +37,9 @@ async fn one_bootstrap_node_of_many_is_enough_and_others_are_learned() {
     client.lookup("t").await.expect("another node, learned from the first answer");
 }
 
-/// Nodes that are cut off break no connection. All partitions of a producer wait for the same answer.
+/// A network partition breaks no connection, and all partitions of a producer wait for the same lookup.
 #[tokio::test]
-async fn a_node_that_says_nothing_holds_no_lookup_up() {
+async fn lookup_hedges_around_silent_node() {
     let cluster = FakeCluster::with_topic(2).await;
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let servers = [silent.local_addr().expect("bound").to_string(), cluster.addresses[0].clone()];
@@ -51,7 +51,7 @@ async fn a_node_that_says_nothing_holds_no_lookup_up() {
 }
 
 #[tokio::test]
-async fn the_network_can_be_replaced() {
+async fn connector_can_be_replaced() {
     let cluster = FakeCluster::with_topic(3).await;
     let connections = Arc::new(AtomicUsize::new(0));
     let counted = connections.clone();
@@ -71,7 +71,7 @@ async fn the_network_can_be_replaced() {
 }
 
 #[tokio::test]
-async fn admin_calls_go_there_and_back() {
+async fn admin_calls_round_trip() {
     let cluster = FakeCluster::start(3).await;
     let admin = cluster.client().await.admin();
     admin.create_tenant("acme").await.expect("created");
@@ -105,7 +105,7 @@ async fn admin_calls_go_there_and_back() {
 }
 
 #[tokio::test]
-async fn publish_once_never_repeats_what_may_be_stored() {
+async fn publish_once_does_not_retry_unknown_outcome() {
     let cluster = FakeCluster::with_topic(2).await;
     let client = cluster.client().await;
     let messages = || vec![Message::new("a").with_key("k"), Message::new("b")];

@@ -1,4 +1,4 @@
-//! A consumer gets each message until it is acked, through whatever breaks, and says so when it holds one no longer.
+//! Tests that a consumer gets each message until it is acked, despite failures, and reports revocations.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,7 +45,7 @@ fn places(deliveries: &[Delivery]) -> BTreeSet<(u32, u64)> {
     deliveries.iter().map(|delivery| (delivery.partition, delivery.offset.0)).collect()
 }
 
-/// Waits until something is so, on the fake cluster's own ticks.
+/// Waits for a condition, checking at each change of the fake cluster.
 async fn until(cluster: &FakeCluster, is_so: impl Fn() -> bool) {
     let mut changes = cluster.changes.subscribe();
     while !is_so() {
@@ -54,7 +54,7 @@ async fn until(cluster: &FakeCluster, is_so: impl Fn() -> bool) {
 }
 
 #[tokio::test]
-async fn every_message_comes_once_and_is_settled_by_its_ack() {
+async fn consumer_gets_each_message_once_and_ack_settles_it() {
     let (cluster, client) = filled(3, 50).await;
     let mut consumer = shared(&client).open().await.expect("opened");
     let taken = take(&mut consumer, 150).await;
@@ -82,7 +82,7 @@ fn acks_said(said: &[Said]) -> usize {
 }
 
 #[tokio::test]
-async fn an_ack_whose_answer_is_lost_is_said_again_and_nothing_comes_twice() {
+async fn lost_ack_is_resent_without_redelivery() {
     for fault in [SubscribeFault::BreakBefore, SubscribeFault::BreakAfter] {
         let (cluster, client) = filled(2, 10).await;
         let mut consumer = shared(&client).open().await.expect("opened");
@@ -105,7 +105,7 @@ async fn an_ack_whose_answer_is_lost_is_said_again_and_nothing_comes_twice() {
 }
 
 #[tokio::test]
-async fn when_its_node_dies_a_consumer_goes_on_at_another_with_what_it_holds() {
+async fn consumer_reconnects_and_keeps_held_messages() {
     let (cluster, client) = filled(1, 30).await;
     let mut consumer = shared(&client).open().await.expect("opened");
     let taken = take(&mut consumer, 30).await;
@@ -121,7 +121,7 @@ async fn when_its_node_dies_a_consumer_goes_on_at_another_with_what_it_holds() {
 }
 
 #[tokio::test]
-async fn a_message_that_is_lost_is_known_to_be_and_its_ack_is_refused() {
+async fn revoked_message_is_flagged_and_its_ack_rejected() {
     let (cluster, client) = filled(1, 3).await;
     let mut consumer = shared(&client).open().await.expect("opened");
     let taken = take(&mut consumer, 3).await;
@@ -138,7 +138,7 @@ async fn a_message_that_is_lost_is_known_to_be_and_its_ack_is_refused() {
 }
 
 #[tokio::test]
-async fn a_refused_message_comes_again_as_another_attempt() {
+async fn nacked_message_is_redelivered_as_next_attempt() {
     let (cluster, client) = filled(1, 2).await;
     let mut consumer = shared(&client).open().await.expect("opened");
     let taken = take(&mut consumer, 2).await;
@@ -152,7 +152,7 @@ async fn a_refused_message_comes_again_as_another_attempt() {
 }
 
 #[tokio::test]
-async fn a_refusal_whose_answer_is_lost_is_not_said_twice() {
+async fn lost_nack_is_not_resent() {
     let (cluster, client) = filled(1, 2).await;
     let mut consumer = shared(&client).open().await.expect("opened");
     let taken = take(&mut consumer, 2).await;
@@ -164,7 +164,7 @@ async fn a_refusal_whose_answer_is_lost_is_not_said_twice() {
 }
 
 #[tokio::test]
-async fn acks_wait_for_a_partition_that_is_away() {
+async fn acks_wait_for_detached_partition() {
     let (cluster, client) = filled(2, 5).await;
     let mut consumer = shared(&client).open().await.expect("opened");
     let taken = take(&mut consumer, 10).await;
@@ -184,7 +184,7 @@ async fn acks_wait_for_a_partition_that_is_away() {
 }
 
 #[tokio::test]
-async fn a_slow_application_is_sent_no_more_than_fits() {
+async fn slow_consumer_is_limited_by_credit() {
     let (cluster, client) = filled(1, 100).await;
     let mut consumer = shared(&client).queue_messages_max(10).held_max(25).open().await.expect("opened");
     let held = || cluster.with(|state| state.subscribing.queue(0).held.len());
@@ -201,7 +201,7 @@ async fn a_slow_application_is_sent_no_more_than_fits() {
 }
 
 #[tokio::test]
-async fn a_call_for_the_next_message_that_is_dropped_loses_none() {
+async fn consumer_next_is_cancellation_safe() {
     let (cluster, client) = filled(1, 20).await;
     let mut consumer = shared(&client).queue_messages_max(3).open().await.expect("opened");
     let mut taken = Vec::new();
@@ -216,7 +216,7 @@ async fn a_call_for_the_next_message_that_is_dropped_loses_none() {
 }
 
 #[tokio::test]
-async fn a_drain_ends_when_everything_in_hand_is_settled() {
+async fn drain_ends_when_held_messages_are_settled() {
     let (cluster, client) = filled(1, 40).await;
     let mut consumer = shared(&client).queue_messages_max(10).open().await.expect("opened");
     let first = take(&mut consumer, 1).await;
@@ -237,7 +237,7 @@ async fn a_drain_ends_when_everything_in_hand_is_settled() {
 }
 
 #[tokio::test]
-async fn what_a_consumer_held_when_it_closed_goes_to_another() {
+async fn close_releases_held_messages() {
     let (cluster, client) = filled(1, 10).await;
     let mut first = shared(&client).open().await.expect("opened");
     let taken = take(&mut first, 10).await;
@@ -252,7 +252,7 @@ async fn what_a_consumer_held_when_it_closed_goes_to_another() {
 }
 
 #[tokio::test]
-async fn whole_batches_are_unpacked_here() {
+async fn consumer_decodes_whole_batches() {
     let (cluster, client) = filled(1, 30).await;
     let mut consumer = shared(&client).kind(Kind::Exclusive).batches(true).open().await.expect("opened");
     let taken = take(&mut consumer, 30).await;
@@ -274,7 +274,7 @@ async fn whole_batches_are_unpacked_here() {
 }
 
 #[tokio::test]
-async fn a_seek_brings_everything_back_and_what_was_held_is_revoked() {
+async fn seek_redelivers_and_revokes_held_messages() {
     let (_cluster, client) = filled(2, 5).await;
     let mut consumer = shared(&client).open().await.expect("opened");
     let taken = take(&mut consumer, 10).await;
@@ -288,7 +288,7 @@ async fn a_seek_brings_everything_back_and_what_was_held_is_revoked() {
 }
 
 #[tokio::test]
-async fn an_opening_that_is_refused_says_why() {
+async fn rejected_open_reports_the_reason() {
     let (cluster, client) = filled(1, 1).await;
     for reason in [Reason::OtherKind, Reason::ConsumerPresent, Reason::NotFound] {
         cluster.with(|state| state.subscribing.refuse_open = Some(reason));
@@ -300,7 +300,7 @@ async fn an_opening_that_is_refused_says_why() {
 }
 
 #[tokio::test]
-async fn when_nobody_is_there_for_long_enough_the_consumer_says_so_and_ends() {
+async fn consumer_fails_after_patience_without_nodes() {
     let (cluster, client) = filled(1, 3).await;
     let mut consumer = shared(&client).patience(Duration::from_millis(300)).open().await.expect("opened");
     let taken = take(&mut consumer, 3).await;
@@ -314,7 +314,7 @@ async fn when_nobody_is_there_for_long_enough_the_consumer_says_so_and_ends() {
 }
 
 #[tokio::test]
-async fn single_calls_take_ack_and_refuse() {
+async fn unary_calls_pull_ack_and_nack() {
     let (cluster, client) = filled(2, 3).await;
     let wait = Duration::from_millis(10);
     let pulled = client.pull("t", "s", 4, wait, None).await.expect("pulled");

@@ -1,4 +1,4 @@
-//! Whatever happens on the way, each message is stored once, and in order per key.
+//! Tests that each message is stored once and in order per key, despite faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ fn flight(key: u64, number: u64) -> Message {
     Message::new(number.to_string()).with_key(format!("key-{key}"))
 }
 
-/// A key that leads to this one of so many partitions.
+/// Returns a key that maps to the given partition.
 pub(crate) fn key_of(partition: u32, of: u32) -> String {
     let mut keys = (0..).map(|number: u32| number.to_string());
     keys.find(|key| meridian_model::hash::partition_of(key.as_bytes(), of) == partition).expect("a key")
@@ -30,7 +30,7 @@ async fn publish(producer: &Producer, count: u64) -> Vec<Receipt> {
     receipts
 }
 
-/// Each of `count` messages is there once, keys are in order, and every receipt tells the truth.
+/// Checks that each of `count` messages is stored once, keys are in order, and every receipt is correct.
 fn check(cluster: &FakeCluster, partitions: u32, receipts: &[Receipt]) {
     let mut last_of_key: BTreeMap<Vec<u8>, i64> = BTreeMap::new();
     let mut stored = 0;
@@ -54,7 +54,7 @@ fn check(cluster: &FakeCluster, partitions: u32, receipts: &[Receipt]) {
 }
 
 #[tokio::test]
-async fn without_faults_for_every_codec() {
+async fn publish_succeeds_with_every_codec() {
     for codec in [Codec::None, Codec::Lz4, Codec::Zstd] {
         let cluster = FakeCluster::with_topic(3).await;
         let producer = cluster.client().await.producer("t").codec(codec).build().await.expect("opened");
@@ -67,7 +67,7 @@ async fn without_faults_for_every_codec() {
 }
 
 #[tokio::test]
-async fn each_fault_alone_at_the_head_and_in_the_pipeline() {
+async fn publish_survives_each_fault_at_head_and_in_pipeline() {
     let faults = [
         Fault::BreakAfterStore,
         Fault::BreakBeforeStore,
@@ -116,7 +116,7 @@ async fn run_seed(seed: u64) -> [u64; 3] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn random_faults_over_many_seeds() {
+async fn publish_survives_random_faults() {
     const SEEDS: u64 = 60;
     let runs: Vec<_> = (0..SEEDS).map(|seed| tokio::spawn(run_seed(seed))).collect();
     let mut sums = [0; 3];
@@ -130,7 +130,7 @@ async fn random_faults_over_many_seeds() {
 }
 
 #[tokio::test]
-async fn a_dead_leader_is_survived() {
+async fn publish_survives_dead_leader() {
     let cluster = FakeCluster::with_topic(1).await;
     let client = cluster.client().await;
     let producer = client.producer("t").build().await.expect("opened");
@@ -147,15 +147,15 @@ async fn a_dead_leader_is_survived() {
     check(&cluster, 1, &[first, second.expect("delivered by the new leader")]);
 }
 
-/// A node that takes batches and says nothing, while another one leads by now: no connection breaks.
+/// A node accepts batches and stays silent after it has lost the leadership. No connection breaks.
 #[tokio::test]
-async fn a_silent_node_is_left_as_soon_as_others_name_another_leader() {
+async fn silent_node_is_abandoned_once_another_leader_is_known() {
     let cluster = FakeCluster::with_topic(1).await;
     cluster.script(0, [Fault::Silence]);
     let producer = cluster.client().await.producer("t").build().await.expect("opened");
     let begun = std::time::Instant::now();
     let delivery = producer.send(flight(0, 0)).await.expect("taken in");
-    // Others still name the silent one when they are asked first.
+    // The other nodes still name the silent one at the first lookup.
     let told = || cluster.with(|state| (state.batches_received, state.lookups));
     while told().0 == 0 {
         tokio::task::yield_now().await;
@@ -174,10 +174,9 @@ async fn a_silent_node_is_left_as_soon_as_others_name_another_leader() {
     );
 }
 
-/// Where hundreds of partitions are led by a node that falls silent, some of their batches leave only when others were
-/// given up.
+/// When a node that leads hundreds of partitions falls silent, some batches are sent only after others were abandoned.
 #[tokio::test]
-async fn a_node_that_was_given_up_for_one_partition_is_not_waited_for_as_long_by_the_next() {
+async fn suspect_node_does_not_restart_silence_timer() {
     let cluster = FakeCluster::with_topic(4).await;
     let producer = cluster.client().await.producer("t").build().await.expect("opened");
     // They have the same leader, and with it the same stream.
@@ -202,7 +201,7 @@ async fn a_node_that_was_given_up_for_one_partition_is_not_waited_for_as_long_by
 }
 
 #[tokio::test]
-async fn a_silent_node_is_waited_for_while_nobody_else_leads() {
+async fn silent_node_is_kept_while_it_still_leads() {
     let cluster = FakeCluster::with_topic(1).await;
     cluster.script(0, [Fault::Silence]);
     let config = cluster.config().with_attempt_timeout(Duration::from_millis(2_500));
@@ -246,7 +245,7 @@ async fn keyless_messages_stick_and_spread() {
 }
 
 #[tokio::test]
-async fn a_lingering_batch_goes_with_the_flush() {
+async fn flush_sends_lingering_batch() {
     let cluster = FakeCluster::with_topic(1).await;
     let builder = cluster.client().await.producer("t").linger(Duration::from_secs(3600));
     let producer = builder.build().await.expect("opened");
@@ -258,7 +257,7 @@ async fn a_lingering_batch_goes_with_the_flush() {
 }
 
 #[tokio::test]
-async fn a_partition_that_hangs_does_not_disturb_its_neighbours() {
+async fn stalled_partition_does_not_block_others() {
     let cluster = FakeCluster::with_topic(4).await;
     // Partitions 0 and 3 have the same leader.
     cluster.script(0, [Fault::SilenceAfterStore]);

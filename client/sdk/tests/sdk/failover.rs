@@ -1,4 +1,4 @@
-//! Where a node that leads many partitions fails, they go to their new leaders together and not one behind the other.
+//! Tests that the partitions of a failed node move to their new leaders concurrently.
 
 use std::time::Duration;
 
@@ -30,10 +30,10 @@ async fn until(cluster: &FakeCluster, it_is_so: impl Fn(&State) -> bool) {
 }
 
 #[tokio::test]
-async fn nobody_waits_for_a_place_on_the_stream_to_a_node_in_doubt() {
+async fn window_is_lifted_for_suspect_node() {
     let cluster = FakeCluster::with_topic(PARTITIONS).await;
     let producer = cluster.client().await.producer("t").build().await.expect("opened");
-    // Quick acks and then slow ones: the stream has fewer places than partitions.
+    // Fast acks followed by slow ones shrink the window below the number of partitions.
     for (round_ms, partitions) in [(0, 1); 20].into_iter().chain([(20, usize::MAX); 2]) {
         cluster.with(|state| state.round = Duration::from_millis(round_ms));
         send_to(&producer, led_by(1).take(partitions)).await;
@@ -52,12 +52,12 @@ async fn nobody_waits_for_a_place_on_the_stream_to_a_node_in_doubt() {
 }
 
 #[tokio::test]
-async fn what_has_gathered_goes_to_the_new_leader_right_behind_what_is_sent_again() {
+async fn queued_messages_follow_resent_batches_to_new_leader() {
     let cluster = FakeCluster::with_topic(PARTITIONS).await;
     let config = cluster.config().with_attempt_timeout(Duration::from_secs(60));
     let client = meridian_sdk::Client::connect(config).await.expect("up");
     let producer = client.producer("t").build().await.expect("opened");
-    // Neither the old leader answers the first batch, nor the new one.
+    // Neither the old leader nor the new one answers the first batch.
     cluster.script(0, [Fault::Silence, Fault::Silence]);
     send_to(&producer, [0]).await;
     until(&cluster, |state| state.batches_received == 1).await;
@@ -68,7 +68,7 @@ async fn what_has_gathered_goes_to_the_new_leader_right_behind_what_is_sent_agai
 }
 
 #[tokio::test]
-async fn who_loses_its_stream_does_not_ask_for_a_leader_that_is_known() {
+async fn broken_stream_uses_known_leader_without_lookup() {
     let cluster = FakeCluster::with_topic(PARTITIONS).await;
     let client = cluster.client().await;
     let producer = client.producer("t").build().await.expect("opened");
@@ -87,7 +87,7 @@ async fn who_loses_its_stream_does_not_ask_for_a_leader_that_is_known() {
 }
 
 #[tokio::test]
-async fn a_detour_that_does_not_open_is_not_tried_by_one_partition_after_the_other() {
+async fn failed_fallback_route_fails_all_waiters_together() {
     let cluster = FakeCluster::with_topic(PARTITIONS).await;
     cluster.take_down(3);
     cluster.with(|state| state.mute = Some(1));

@@ -1,4 +1,4 @@
-//! The client against a cluster that does what it is told.
+//! Tests of the SDK against a scripted fake cluster.
 
 mod connecting;
 mod consuming;

@@ -1,13 +1,13 @@
-//! What is sent one way is stored or lost, never waited for, and counted either way.
+//! Tests that one-way messages never block, and are counted whether stored or lost.
 
 use crate::fake_cluster::{FakeCluster, Fault};
 use meridian_sdk::{Error, Message, OneWay, Reason};
 
-/// What a message of one byte takes of the buffer.
+/// The buffer usage of a one-byte message.
 const BUFFERED_BYTES: usize = 1 + 128;
 
 #[tokio::test]
-async fn what_finds_no_room_is_lost_at_once_and_the_rest_is_stored() {
+async fn one_way_drops_when_buffer_is_full() {
     let cluster = FakeCluster::with_topic(1).await;
     let builder = cluster.client().await.producer("t").buffer_bytes_max(10 * BUFFERED_BYTES);
     let producer = builder.build().await.expect("opened");
@@ -24,7 +24,7 @@ async fn what_finds_no_room_is_lost_at_once_and_the_rest_is_stored() {
 }
 
 #[tokio::test]
-async fn what_is_refused_later_is_counted_without_those_that_somebody_waits_for() {
+async fn one_way_counts_only_its_own_failures() {
     let cluster = FakeCluster::with_topic(1).await;
     cluster.script(0, [Fault::Refuse(Reason::CorruptBatch)]);
     let producer = cluster.client().await.producer("t").build().await.expect("opened");
@@ -39,7 +39,7 @@ async fn what_is_refused_later_is_counted_without_those_that_somebody_waits_for(
 }
 
 #[tokio::test]
-async fn what_could_never_be_stored_is_refused_and_not_counted() {
+async fn one_way_rejects_invalid_message_without_counting() {
     let cluster = FakeCluster::with_topic(1).await;
     let producer = cluster.client().await.producer("t").build().await.expect("opened");
     let wrong = producer.send_one_way(Message::new("m").with_key(vec![0; 5_000]));

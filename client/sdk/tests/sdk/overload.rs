@@ -1,4 +1,4 @@
-//! A producer that is faster than the cluster spends its buffer on large batches, and not on a queue of small ones.
+//! Tests that a producer that outpaces the cluster fills its buffer with large batches, not many small ones.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ async fn batches_grow_beyond_their_share_of_a_full_buffer() {
     let builder = cluster.client().await.producer("t").buffer_bytes_max(buffer_bytes);
     let producer = builder.build().await.expect("opened");
     let mut numbers = 0..;
-    // Every stream learns how quick an ack can be.
+    // Let every stream measure its best ack latency.
     for number in numbers.by_ref().take(150) {
         producer.send(message(number)).await.expect("taken in").await.expect("acked");
     }
@@ -38,7 +38,8 @@ async fn batches_grow_beyond_their_share_of_a_full_buffer() {
 
     let each = 5 * BUFFERED / (after - before) as u32;
     println!("{} batches of {each} messages; the buffer holds {SHARE} for each partition", after - before);
-    // By places alone half of the partitions have a batch on its way, and the next ones are half gathered: that is the share.
+    // With the window alone, half of the partitions have a batch in flight and the next batches are half full. That
+    // gives the share.
     assert!(each > SHARE * 4 / 3, "{each} messages in a batch");
     let stored = (0..PARTITIONS).map(|partition| cluster.messages(partition));
     let in_order = stored.filter(|messages| messages.is_sorted_by(|a, b| a.body < b.body));

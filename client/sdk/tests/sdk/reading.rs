@@ -1,4 +1,4 @@
-//! A reader delivers every message once, in order, and says what is missing.
+//! Tests that a reader returns every message once and in order, and reports missing ones.
 
 use crate::fake_cluster::FakeCluster;
 use bytes::Bytes;
@@ -35,7 +35,7 @@ async fn numbers(reader: &mut Reader) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn every_start_begins_at_its_message() {
+async fn reader_honours_every_start_position() {
     let cluster = filled(10, 7).await;
     let client = cluster.client().await;
     let cases = [
@@ -57,7 +57,7 @@ async fn every_start_begins_at_its_message() {
 }
 
 #[tokio::test]
-async fn broken_streams_and_new_leaders_leave_no_gap_and_no_repeat() {
+async fn reader_resumes_without_gaps_or_repeats() {
     let cluster = filled(40, 3).await;
     cluster.with(|state| state.read_breaks = 25);
     let mut reader = cluster.client().await.reader("t").open().await.expect("opened");
@@ -66,7 +66,7 @@ async fn broken_streams_and_new_leaders_leave_no_gap_and_no_repeat() {
 }
 
 #[tokio::test]
-async fn following_sees_what_comes_and_survives_the_leader() {
+async fn following_reader_survives_leader_change() {
     let cluster = filled(1, 5).await;
     let client = cluster.client().await;
     let mut reader =
@@ -84,7 +84,7 @@ async fn following_sees_what_comes_and_survives_the_leader() {
 }
 
 #[tokio::test]
-async fn what_retention_took_is_reported() {
+async fn reader_reports_offsets_removed_by_retention() {
     let cluster = filled(10, 2).await;
     cluster.partition(0, |partition| {
         partition.start = 6;
@@ -104,7 +104,7 @@ async fn what_retention_took_is_reported() {
 }
 
 #[tokio::test]
-async fn damaged_bytes_and_silent_gaps_are_errors() {
+async fn reader_fails_on_corruption_and_gaps() {
     let cluster = filled(3, 4).await;
     cluster.partition(0, |partition| {
         let mut bytes = partition.batches[1].batch.bytes().to_vec();
@@ -131,7 +131,7 @@ async fn damaged_bytes_and_silent_gaps_are_errors() {
 }
 
 #[tokio::test]
-async fn another_history_is_an_error() {
+async fn reader_fails_when_log_id_changes() {
     let cluster = filled(2, 2).await;
     let mut reader = cluster.client().await.reader("t").follow(true).open().await.expect("opened");
     for _ in 0..4 {
@@ -144,7 +144,7 @@ async fn another_history_is_an_error() {
 }
 
 #[tokio::test]
-async fn all_partitions_come_each_in_order() {
+async fn reader_returns_each_partition_in_order() {
     let cluster = FakeCluster::with_topic(5).await;
     for partition in 0..5 {
         for batch in 0..20 {
@@ -182,7 +182,7 @@ async fn whole_batches_replicas_and_log_bounds() {
 }
 
 #[tokio::test]
-async fn a_copy_in_the_readers_zone_is_read_and_the_leader_where_that_is_down() {
+async fn zone_reader_prefers_local_replica_and_falls_back_to_leader() {
     let cluster = filled(3, 4).await;
     cluster.move_leader(0, 1);
     let client = cluster.client().await;
@@ -197,9 +197,9 @@ async fn a_copy_in_the_readers_zone_is_read_and_the_leader_where_that_is_down() 
     assert_eq!(last, (1, None), "the leader");
 }
 
-/// GEO-6: what a token stands for is read, also where a nearer copy has not got it yet.
+/// GEO-6: everything that a token covers is read, even if a nearer replica does not have it yet.
 #[tokio::test]
-async fn after_a_token_no_copy_is_read_that_lacks_some_of_it() {
+async fn causal_reader_avoids_lagging_replicas() {
     let cluster = filled(3, 4).await;
     cluster.move_leader(0, 1);
     let client = cluster.client().await;

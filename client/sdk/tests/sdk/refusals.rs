@@ -1,4 +1,4 @@
-//! What cannot be delivered ends as a typed error, and takes nothing else with it.
+//! Tests that an undeliverable message fails with a typed error and does not affect others.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn bodies(cluster: &FakeCluster) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_producer_of_the_same_name_fences_the_first() {
+async fn named_producer_fences_its_predecessor() {
     let cluster = FakeCluster::with_topic(1).await;
     let client = cluster.client().await;
     let first = client.producer("t").name("loader").build().await.expect("opened");
@@ -31,7 +31,7 @@ async fn a_producer_of_the_same_name_fences_the_first() {
 }
 
 #[tokio::test]
-async fn a_refused_batch_fails_alone_and_the_rest_goes_on_under_a_new_identity() {
+async fn rejected_batch_fails_alone_and_identity_is_renewed() {
     for name in [None, Some("loader")] {
         let cluster = FakeCluster::with_topic(1).await;
         cluster.script(0, [Fault::Pass, Fault::Refuse(Reason::CorruptBatch)]);
@@ -62,7 +62,7 @@ async fn a_refused_batch_fails_alone_and_the_rest_goes_on_under_a_new_identity()
 }
 
 #[tokio::test]
-async fn a_new_epoch_after_a_refusal_is_taken_over_by_all_partitions() {
+async fn renewed_epoch_is_adopted_by_all_partitions() {
     let cluster = FakeCluster::with_topic(2).await;
     let producer = cluster.client().await.producer("t").name("loader").build().await.expect("opened");
     let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
@@ -89,7 +89,7 @@ async fn a_new_epoch_after_a_refusal_is_taken_over_by_all_partitions() {
 }
 
 #[tokio::test]
-async fn a_forgotten_producer_opens_again_and_loses_nothing() {
+async fn expired_producer_reopens_without_loss() {
     let cluster = FakeCluster::with_topic(1).await;
     let producer = cluster.client().await.producer("t").build().await.expect("opened");
     send(&producer, "a").await.await.expect("delivered");
@@ -102,19 +102,19 @@ async fn a_forgotten_producer_opens_again_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn an_old_duplicate_is_an_error_that_says_so_and_the_sequence_goes_on() {
+async fn duplicate_beyond_window_is_reported_and_sequence_continues() {
     let cluster = FakeCluster::with_topic(1).await;
     cluster.script(0, [Fault::UnknownAfterStore, Fault::Refuse(Reason::DuplicateBeyondWindow)]);
     let producer = cluster.client().await.producer("t").build().await.expect("opened");
     let error = send(&producer, "a").await.await.expect_err("its offset is forgotten");
     assert_eq!(error.refusal(), Some(Reason::DuplicateBeyondWindow));
-    assert!(error.hint().contains("stored already"), "{}", error.hint());
+    assert!(error.hint().contains("already stored"), "{}", error.hint());
     send(&producer, "b").await.await.expect("the next sequence fits");
     assert_eq!((bodies(&cluster).len(), cluster.with(|state| state.opens)), (2, 1));
 }
 
 #[tokio::test]
-async fn a_deleted_topic_fails_everything_at_once() {
+async fn deleted_topic_fails_all_deliveries() {
     let cluster = FakeCluster::with_topic(1).await;
     let producer = cluster.client().await.producer("t").batch_messages_max(1).build().await.expect("opened");
     send(&producer, "a").await.await.expect("delivered");
@@ -129,7 +129,7 @@ async fn a_deleted_topic_fails_everything_at_once() {
 }
 
 #[tokio::test]
-async fn when_time_is_up_the_error_says_whether_it_may_be_stored() {
+async fn delivery_timeout_distinguishes_unstored_from_indeterminate() {
     let cases = [
         (Fault::Refuse(Reason::DiskFull), false),
         (Fault::Refuse(Reason::Throttled), false),
@@ -156,7 +156,7 @@ async fn when_time_is_up_the_error_says_whether_it_may_be_stored() {
 }
 
 #[tokio::test]
-async fn a_full_buffer_holds_the_sender_back() {
+async fn full_buffer_blocks_send() {
     let cluster = FakeCluster::with_topic(1).await;
     cluster.script(0, [Fault::Silence]);
     let config = cluster.config().with_attempt_timeout(Duration::from_millis(300));
@@ -184,7 +184,7 @@ async fn flush_reports_the_first_failure_once_and_close_closes() {
 }
 
 #[test]
-fn a_producer_whose_runtime_has_ended_does_not_say_that_all_is_stored() {
+fn flush_is_indeterminate_after_runtime_shutdown() {
     let runtime = || tokio::runtime::Runtime::new().expect("a runtime");
     let (around, inner) = (runtime(), runtime());
     let cluster = around.block_on(FakeCluster::with_topic(1));
@@ -210,7 +210,7 @@ fn a_producer_whose_runtime_has_ended_does_not_say_that_all_is_stored() {
 }
 
 #[tokio::test]
-async fn wrong_input_is_refused_before_anything_is_sent() {
+async fn invalid_input_is_rejected_before_sending() {
     let cluster = FakeCluster::with_topic(1).await;
     let client = cluster.client().await;
     let producer = client.producer("t").build().await.expect("opened");

@@ -1,4 +1,4 @@
-//! A client of several regions: where it is, when it leaves, and what becomes of messages in doubt.
+//! Tests of the regional client: region selection, failover, and messages with an unknown outcome.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ fn take_down(cluster: &FakeCluster) {
 }
 
 #[tokio::test]
-async fn the_first_region_that_works_is_used() {
+async fn regional_client_uses_first_available_region() {
     let (eu, us, client) = two(Failover::Manual).await;
     assert_eq!(client.now().0, region("eu"));
     take_down(&eu);
@@ -43,7 +43,7 @@ async fn the_first_region_that_works_is_used() {
 }
 
 #[tokio::test]
-async fn the_nearest_region_is_one_that_has_the_topic() {
+async fn nearest_region_must_have_the_topic() {
     let (eu, us, client) = two(Failover::Manual).await;
     let far = |cluster: &FakeCluster, ms| cluster.with(|state| state.distance = Duration::from_millis(ms));
     far(&eu, 60);
@@ -55,9 +55,9 @@ async fn the_nearest_region_is_one_that_has_the_topic() {
     assert_eq!(client.move_to_nearest("only-there").await, region("us"), "the nearer one may not have it");
 }
 
-/// Nobody can say whether a region that is lost has stored a message: it goes on elsewhere where that is wished.
+/// Whether a lost region stored a message is unknown, so it is resent elsewhere only on request.
 #[tokio::test]
-async fn a_producer_goes_on_in_the_next_region_by_itself() {
+async fn regional_producer_fails_over_automatically() {
     let (eu, us, client) = two(Failover::Automatic { after: Duration::from_millis(400) }).await;
     let producer = client.producer("t").in_doubt(InDoubt::SendAgain);
     let first = producer.publish(Message::new("a")).await.expect("stored");
@@ -68,7 +68,7 @@ async fn a_producer_goes_on_in_the_next_region_by_itself() {
     assert_eq!((eu.messages(0).len(), us.messages(0).len()), (1, 1));
 }
 
-/// Waits until a region has so many messages.
+/// Waits until a region has the given number of messages.
 async fn until_stored(cluster: &FakeCluster, messages: usize) {
     while cluster.messages(0).len() < messages {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -76,7 +76,7 @@ async fn until_stored(cluster: &FakeCluster, messages: usize) {
 }
 
 #[tokio::test]
-async fn a_message_in_doubt_is_reported_or_sent_again_with_a_mark() {
+async fn indeterminate_message_is_reported_or_resent_with_marker() {
     let (eu, us, client) = two(Failover::Manual).await;
     let quick = Duration::from_millis(700);
     let reports = client.producer("t").set_up(move |builder| builder.delivery_timeout(quick));

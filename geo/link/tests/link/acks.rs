@@ -1,13 +1,13 @@
-//! What is acked in one region reaches the others, whatever gets lost on the way (GEO-4).
+//! Acks in one region reach the others despite lost messages (GEO-4).
 
 use std::time::Duration;
 
 use crate::world::region::place;
 use crate::world::subscriptions::born_in;
 use crate::world::{World, region, until};
-use meridian_geo_link::SharedIn;
+use meridian_geo_link::SharedSubscriptionKey;
 
-fn regions(names: &[&str]) -> (World, SharedIn) {
+fn regions(names: &[&str]) -> (World, SharedSubscriptionKey) {
     let mut world = World::new(1, names, 2, None);
     world.create(&place(0));
     let of = born_in("a");
@@ -15,8 +15,8 @@ fn regions(names: &[&str]) -> (World, SharedIn) {
     (world, of)
 }
 
-/// Whether all regions know the same of it, and something.
-fn agree(world: &World, of: &SharedIn) -> bool {
+/// Whether all regions have the subscription, with equal ack states.
+fn agree(world: &World, of: &SharedSubscriptionKey) -> bool {
     let digests = world.regions.values().map(|region| {
         let state = region.shared.subscriptions.state(of);
         state.map(|state| state.digest())
@@ -26,7 +26,7 @@ fn agree(world: &World, of: &SharedIn) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn acks_arrive_soon_and_after_a_cut_all_of_them() {
+async fn acks_arrive_promptly_and_after_a_partition_heals() {
     let (mut world, of) = regions(&["a", "b"]);
     world.at("a").shared.subscriptions.ack(&of, 0, 3);
     until("the first acks are there", || agree(&world, &of)).await;
@@ -60,7 +60,7 @@ async fn streams_that_break_and_repeat_lose_no_ack() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_region_that_takes_over_is_believed_and_the_old_one_told() {
+async fn takeover_reaches_the_previously_active_region() {
     let (mut world, of) = regions(&["a", "b"]);
     world.at("a").shared.subscriptions.ack(&of, 0, 3);
     until("the first acks are there", || agree(&world, &of)).await;
@@ -74,9 +74,9 @@ async fn a_region_that_takes_over_is_believed_and_the_old_one_told() {
     until("its acks count", || agree(&world, &of)).await;
 }
 
-/// The two outer regions have no link: what one knows, the one between them tells.
+/// The two outer regions have no link, so the middle one forwards their acks.
 #[tokio::test(start_paused = true)]
-async fn a_region_in_the_middle_passes_on_what_it_knows() {
+async fn acks_are_forwarded_by_an_intermediate_region() {
     let (mut world, of) = regions(&["a", "b", "c"]);
     for (here, there) in [("a", "c"), ("c", "a")] {
         world.at(here).direct(|regions| drop(regions.links.remove(&region(there))));
@@ -86,7 +86,7 @@ async fn a_region_in_the_middle_passes_on_what_it_knows() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_was_deleted_ends_wherever_it_is_told_of() {
+async fn subscription_deletion_propagates() {
     let (mut world, of) = regions(&["a", "b"]);
     until("both have it", || agree(&world, &of)).await;
     world.at("b").shared.subscriptions.delete(&of);

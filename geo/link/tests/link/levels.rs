@@ -2,7 +2,7 @@
 
 use meridian_model::feature::FeatureLevel;
 
-use crate::stories::{covered, publish, two};
+use crate::scenarios::{covered, publish, two};
 use crate::world::{World, until};
 
 pub(crate) fn set_level(world: &mut World, name: &str, level: FeatureLevel) {

@@ -1,13 +1,13 @@
-//! Links at work between regions in one process, on stopped time.
+//! Tests of links between regions in one process, with paused time.
 
 mod acks;
-mod entrance;
 mod levels;
 mod peers;
+mod receiver;
 mod recreation;
 mod rerouting;
+mod scenarios;
 mod schedules;
 mod settings;
 mod stalls;
-mod stories;
 mod world;

@@ -1,5 +1,6 @@
-//! What hurts users of other systems that replicate between regions, each named after where it is recorded. None of
-//! it may happen here.
+//! Reproduces known replication failures of other systems, and checks that Meridian does not have them.
+//!
+//! Each test is named after the report, and its comment describes the other system's behaviour.
 
 use std::time::Duration;
 
@@ -26,8 +27,8 @@ async fn publish(world: &mut World, at: &str, batches: u64, bytes: usize) -> Vec
     texts
 }
 
-/// Deduplication by the highest sequence seen takes what failed at the head of a pipeline for a duplicate, once later
-/// messages are stored: they are lost without a word.
+/// Deduplication by the highest sequence seen mistakes a failed message at the head of a pipeline for a duplicate once
+/// later messages are stored, and silently loses it.
 #[tokio::test(start_paused = true)]
 async fn pulsar_26113_the_head_of_a_pipeline_fails_after_later_entries_are_stored() {
     let mut world = regions(&["a", "b"], None);
@@ -40,8 +41,8 @@ async fn pulsar_26113_the_head_of_a_pipeline_fails_after_later_entries_are_store
     assert!(met.refused >= 10, "{met:?}");
 }
 
-/// A topic that had a few messages a second gets thousands; the other side cannot take them for a while. Replication
-/// of that topic stands still for ever, until somebody restarts it.
+/// A topic's rate jumps from a few messages per second to thousands, and the destination cannot accept them for a
+/// while. Replication of that topic stalls until a restart.
 #[tokio::test(start_paused = true)]
 async fn pulsar_25097_a_burst_and_then_a_stall() {
     let mut world = regions(&["a", "b"], None);
@@ -59,7 +60,7 @@ async fn pulsar_25097_a_burst_and_then_a_stall() {
     assert_eq!(world.regions["b"].texts(&place(0)).await, texts);
 }
 
-/// A limit of the rate leaves the replicator waiting for a read that was never begun.
+/// A rate limit leaves the replicator waiting for a read that was never started.
 #[tokio::test(start_paused = true)]
 async fn pulsar_26005_a_link_that_is_throttled_goes_on() {
     let mut world = regions(&["a", "b"], None);
@@ -75,8 +76,8 @@ async fn pulsar_26005_a_link_that_is_throttled_goes_on() {
     assert_eq!(world.regions["b"].texts(&place(0)).await, texts);
 }
 
-/// Positions travel as marks between messages: where nothing is published they stand still, and where marks are
-/// written all the same, a topic that nobody uses grows for ever.
+/// Cursor positions are replicated as markers between messages. Without publishes they do not advance, and if markers
+/// are written anyway, an idle topic grows without bound.
 #[tokio::test(start_paused = true)]
 async fn pulsar_6437_the_cursor_of_an_idle_topic() {
     let mut world = regions(&["a", "b"], None);
@@ -100,9 +101,8 @@ fn state_at(world: &World, at: &str) -> meridian_geo_protocol::AckState {
     world.regions[at].shared.subscriptions.state(&born_in("a")).expect("it is here")
 }
 
-/// A consumer far behind its topic moves to another region, and begins again at the beginning, or misses what is
-/// between: a position is only told where a mark happens to be near. What was acked out of order, as with delayed
-/// messages, is forgotten (#24380).
+/// A lagging consumer that moves to another region restarts from the beginning or misses messages, because a position
+/// is replicated only near a marker. Out-of-order acks, as with delayed messages, are lost (#24380).
 #[tokio::test(start_paused = true)]
 async fn pulsar_13823_a_slow_consumer_that_moves() {
     let mut world = regions(&["a", "b"], None);
@@ -110,7 +110,7 @@ async fn pulsar_13823_a_slow_consumer_that_moves() {
     world.at("a").shared.subscriptions.create(&of);
     for offset in 0..100 {
         publish(&mut world, "a", 10, 100).await;
-        // One in ten is for later.
+        // One in ten stays unacked.
         if offset % 10 != 7 {
             world.at("a").shared.subscriptions.ack(&of, offset, offset + 1);
         }
@@ -131,7 +131,7 @@ async fn pulsar_13823_a_slow_consumer_that_moves() {
     }
 }
 
-/// Messages that came from another region are not passed on: regions around a centre see nothing of each other.
+/// Messages from another region are not relayed, so the spokes of a star get nothing from each other.
 #[tokio::test(start_paused = true)]
 async fn pulsar_23694_regions_around_a_centre() {
     let star = Routes::star(&region("a"), &[region("b"), region("c")]).expect("a star");
@@ -146,7 +146,7 @@ async fn pulsar_23694_regions_around_a_centre() {
     assert_eq!(world.regions["b"].texts(&place(0)).await, texts, "and nothing came home");
 }
 
-/// A region that a namespace gets later is not replicated to, as long as nobody touches another setting.
+/// A region added to a namespace later is not replicated to until another setting changes.
 #[tokio::test(start_paused = true)]
 async fn pulsar_7512_a_region_that_a_namespace_gets_later() {
     let mut world = regions(&["a", "b", "c"], None);
@@ -170,7 +170,7 @@ async fn pulsar_7512_a_region_that_a_namespace_gets_later() {
     assert_eq!(world.regions["c"].texts(&place(0)).await, texts);
 }
 
-/// A link is shown as running while the other end is gone: the connection is there, and nobody answers.
+/// A link is reported as running while the other end is gone: the connection exists, but nothing answers.
 #[tokio::test(start_paused = true)]
 async fn rabbitmq_federation_10_a_link_that_runs_to_nowhere() {
     let mut world = regions(&["a", "b"], None);
@@ -181,7 +181,7 @@ async fn rabbitmq_federation_10_a_link_that_runs_to_nowhere() {
     until("it is not healthy", || !world.regions["a"].status(0, "b").healthy).await;
 }
 
-/// Going back to the region that was lost cuts off what it alone had (Kafka's KIP-1279 and Cluster Linking).
+/// Failing back to a lost region truncates the messages that only it had (Kafka's KIP-1279 and Cluster Linking).
 #[tokio::test(start_paused = true)]
 async fn kip_1279_going_back_truncates_nothing() {
     let mut world = regions(&["a", "b"], None);

@@ -1,4 +1,4 @@
-//! A topic is deleted and created again in one region before the other one hears of it.
+//! A topic is deleted and recreated in one region before the other one learns of it.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use meridian_model::home::{Birth, TopicClaim, TopicIdentity};
 use meridian_model::{GroupId, Offset};
 
 use crate::levels::{negotiated, set_level};
-use crate::stories::{covered, publish};
+use crate::scenarios::{covered, publish};
 use crate::world::region::place;
 use crate::world::{World, region, until};
 
@@ -45,7 +45,7 @@ async fn incarnations_of_a_topic_exchange_no_messages() {
         assert_eq!(world.regions["b"].texts(&place(0)).await, old);
         let log = world.regions["a"].status(0, "b").logs[0].clone();
         assert_eq!((log.lag.messages, log.stalled), (3, Some(StallReason::DestinationTopicMissing)));
-        let precise = log.detail.is_some_and(|detail| detail.contains("is another one"));
+        let precise = log.detail.is_some_and(|detail| detail.contains("a different topic"));
         assert_eq!(precise, level == FeatureLevel::LATEST, "level 1 cannot read that refusal");
 
         recreate(&mut world, "b", 2);
@@ -66,7 +66,7 @@ async fn idle_sender_reports_its_lag_again_when_the_destination_deletes_the_topi
     until("they arrive again", || covered(&world) == 3).await;
 }
 
-/// The previous release replaces a topic without a word to the sender.
+/// The previous release replaces a topic without notifying the sender.
 #[tokio::test(start_paused = true)]
 async fn idle_sender_on_a_level_1_link_notices_a_replaced_topic_by_itself() {
     let mut world = first_incarnation(FeatureLevel::BASE).await;
@@ -75,7 +75,7 @@ async fn idle_sender_on_a_level_1_link_notices_a_replaced_topic_by_itself() {
     tokio::time::sleep(Duration::from_secs(5)).await;
     let everywhere = world.everywhere();
     world.at("b").create(&place(0), &everywhere);
-    world.at("b").close_doors();
+    world.at("b").close_handles();
     assert_eq!(covered(&world), 0);
     until("they arrive in the new topic", || covered(&world) == 3).await;
 }

@@ -1,10 +1,10 @@
-//! Other routes while messages are on their way: nothing is lost that a region on the new way never had (GEO-1).
+//! Route changes under load lose no message, even one that a new hop never had (GEO-1).
 
 use std::time::Duration;
 
 use crate::world::region::place;
 use crate::world::{World, region, until};
-use meridian_commitlog::{Origins, ReadCommitted};
+use meridian_api::{Origins, ReadCommitted};
 use meridian_geo_protocol::{RouteEpoch, Routes};
 use meridian_model::{Region, RegionSet};
 
@@ -20,7 +20,7 @@ fn say(world: &mut World, at: &str, epoch: u64, routes: Routes) {
     world.at(at).direct(|regions| regions.routes = Some((RouteEpoch(epoch), routes)));
 }
 
-/// Who brings what `b` publishes to `c`.
+/// Returns the upstream of `c` for the messages of `b`.
 fn upstream(world: &World) -> Region {
     let (b, c) = (&world.regions["b"], &world.regions["c"]);
     let log = b.shared.log.bounds(b.group(&place(0))).expect("here").log;
@@ -36,7 +36,7 @@ fn all_there(world: &World) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn from_a_mesh_to_a_star_what_the_centre_never_had_comes_first() {
+async fn mesh_to_star_first_delivers_messages_that_the_centre_lacks() {
     let mut world = World::new(1, &["a", "b", "c"], 2, None);
     world.create(&place(0));
     let (everywhere, past_a) = (world.everywhere(), RegionSet::only([&region("b"), &region("c")]));
@@ -60,7 +60,7 @@ async fn from_a_mesh_to_a_star_what_the_centre_never_had_comes_first() {
     assert_eq!(world.regions["c"].texts(&place(0)).await, texts);
 }
 
-/// The link that is given up for a star may be the reason for it.
+/// A broken direct link may be the reason for switching to a star.
 #[tokio::test(start_paused = true)]
 async fn an_origin_without_a_link_is_not_waited_for() {
     let mut world = World::new(1, &["a", "b", "c"], 2, None);
@@ -79,7 +79,7 @@ async fn an_origin_without_a_link_is_not_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn from_a_star_to_a_mesh_at_once_whoever_hears_of_it_last() {
+async fn star_to_mesh_switches_at_once_in_any_order() {
     for last in ["a", "b", "c"] {
         let mut world = World::new(1, &["a", "b", "c"], 2, Some(star()));
         world.create(&place(0));
@@ -89,7 +89,7 @@ async fn from_a_star_to_a_mesh_at_once_whoever_hears_of_it_last() {
         for at in ["a", "b", "c"].into_iter().filter(|at| *at != last) {
             say(&mut world, at, 3, mesh());
         }
-        // Who has not heard of it publishes by the routes that it knows.
+        // A region that has not learned of the change publishes under the old routes.
         texts.extend(publish(&mut world, if last == "b" { &everywhere } else { &past_a }).await);
         tokio::time::sleep(Duration::from_secs(20)).await;
         say(&mut world, last, 3, mesh());

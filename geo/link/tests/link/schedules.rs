@@ -1,5 +1,7 @@
-//! Random schedules: whatever breaks, each message is in each region that it is for exactly once, in order (GEO-1,
-//! GEO-3), and nowhere else, not even on the way (GEO-5).
+//! Random fault schedules, checked for order, duplicates and residency.
+//!
+//! Each message must reach each of its regions exactly once and in order (GEO-1, GEO-3), and no other region, even in
+//! transit (GEO-5).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,12 +10,12 @@ use crate::world::dice::Dice;
 use crate::world::region::place;
 use crate::world::wire::Faults;
 use crate::world::{World, until};
-use meridian_geo_link::Place;
+use meridian_geo_link::PartitionName;
 use meridian_geo_protocol::{RouteEpoch, Routes};
 use meridian_model::{Region, RegionSet};
 
-/// What was published: by origin and partition, in order, for whom.
-type Published = BTreeMap<(String, Place), Vec<(String, RegionSet)>>;
+/// The published messages and their region sets, in order, by origin and partition.
+type Published = BTreeMap<(String, PartitionName), Vec<(String, RegionSet)>>;
 
 #[derive(Debug, Default)]
 struct Counts {
@@ -26,16 +28,16 @@ struct Counts {
     rerouted: u64,
 }
 
-/// By which ways messages go.
+/// The route topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ways {
+enum Topology {
     Mesh,
     Star,
     /// `a`, `b` and `c` in a row.
     Chain,
     /// `a` and `b` ship to `c`, which ships to nobody.
     Aggregation,
-    /// From one to the other while messages are on their way; each region hears of it when it does.
+    /// Switches between mesh and star under load. Each region learns of it at a different time.
     Changing,
 }
 
@@ -44,21 +46,21 @@ fn star() -> Routes {
         .expect("a star")
 }
 
-impl Ways {
-    /// Those in force at the beginning.
+impl Topology {
+    /// Returns the initial routes.
     fn first(self, seed: u64) -> Option<Routes> {
         let [a, b, c] = ["a", "b", "c"].map(crate::world::region);
         match self {
-            Ways::Mesh => None,
-            Ways::Star => Some(star()),
-            Ways::Chain => Some(Routes::chain(&[a, b, c]).expect("a chain")),
-            Ways::Aggregation => Some(Routes::aggregation(&[a, b], &c).expect("an aggregation")),
-            Ways::Changing => seed.is_multiple_of(2).then(star),
+            Topology::Mesh => None,
+            Topology::Star => Some(star()),
+            Topology::Chain => Some(Routes::chain(&[a, b, c]).expect("a chain")),
+            Topology::Aggregation => Some(Routes::aggregation(&[a, b], &c).expect("an aggregation")),
+            Topology::Changing => seed.is_multiple_of(2).then(star),
         }
     }
 }
 
-/// What publishing makes of it: it refuses what omits a region on the way.
+/// Returns a region set that publishing admits, by adding an omitted hop.
 fn admitted(world: &World, here: &Region, named: &[&Region]) -> RegionSet {
     let (set, routes) = (RegionSet::only(named.iter().copied()), &world.regions[here.name()].directory);
     let omits = routes.borrow().routes.as_ref().and_then(|(_, routes)| routes.check_set(here, &set).err());
@@ -125,7 +127,7 @@ async fn one_step(world: &mut World, dice: &mut Dice, published: &mut Published,
     }
 }
 
-async fn heal(world: &mut World, places: &[Place], counts: &mut Counts) {
+async fn heal(world: &mut World, places: &[PartitionName], counts: &mut Counts) {
     world.regions.keys().for_each(|name| reroute(world, name, counts));
     world.wire.faults(|faults| *faults = Faults { delay_ms: 20, ..Faults::default() });
     for region in world.regions.values() {
@@ -140,7 +142,7 @@ async fn heal(world: &mut World, places: &[Place], counts: &mut Counts) {
     until("every region has everything", || world.is_even(places)).await;
 }
 
-/// Each region has of each origin what is for it, in order and once.
+/// Checks that each region has exactly its messages from each origin, in order.
 async fn check(world: &World, published: &Published, seed: u64) {
     for ((origin, at), messages) in published {
         for (name, region) in &world.regions {
@@ -164,15 +166,15 @@ async fn check(world: &World, published: &Published, seed: u64) {
     }
 }
 
-async fn schedule(seed: u64, ways: Ways, counts: &mut Counts) -> crate::world::wire::Met {
+async fn schedule(seed: u64, topology: Topology, counts: &mut Counts) -> crate::world::wire::Met {
     let mut dice = Dice::new(seed);
-    let first = ways.first(seed);
+    let first = topology.first(seed);
     let begins_as_star = first.is_some();
     let mut world = World::new(seed, &["a", "b", "c"], 2, first);
     let places = [place(0), place(1)];
     places.iter().for_each(|place| world.create(place));
     let mut published = Published::new();
-    if ways == Ways::Changing {
+    if topology == Topology::Changing {
         let mesh = Routes::full_mesh(&world.names).expect("a mesh");
         world.next_routes = Some((RouteEpoch(3), if begins_as_star { mesh } else { star() }));
         let everywhere = world.everywhere();
@@ -204,10 +206,10 @@ async fn schedule(seed: u64, ways: Ways, counts: &mut Counts) -> crate::world::w
     world.wire.met.lock().clone()
 }
 
-async fn schedules(seeds: std::ops::Range<u64>, ways: Ways) -> Counts {
+async fn schedules(seeds: std::ops::Range<u64>, topology: Topology) -> Counts {
     let (mut counts, mut all) = (Counts::default(), crate::world::wire::Met::default());
     for seed in seeds {
-        let met = schedule(seed, ways, &mut counts).await;
+        let met = schedule(seed, topology, &mut counts).await;
         all.streams += met.streams;
         all.messages += met.messages;
         all.frames += met.frames;
@@ -225,42 +227,42 @@ async fn schedules(seeds: std::ops::Range<u64>, ways: Ways) -> Counts {
 
 #[tokio::test(start_paused = true)]
 async fn a_mesh_of_three_regions_has_everything_once_and_in_order() {
-    schedules(0..15, Ways::Mesh).await;
+    schedules(0..15, Topology::Mesh).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_star_relays_everything_once_and_in_order() {
-    schedules(100..115, Ways::Star).await;
+    schedules(100..115, Topology::Star).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_chain_passes_everything_on_once_and_in_order() {
-    schedules(300..315, Ways::Chain).await;
+    schedules(300..315, Topology::Chain).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_aggregation_has_everything_of_its_sources_and_they_have_nothing_of_others() {
-    schedules(400..430, Ways::Aggregation).await;
+    schedules(400..430, Topology::Aggregation).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn routes_that_change_under_way_lose_and_repeat_nothing() {
-    let counts = schedules(200..220, Ways::Changing).await;
+    let counts = schedules(200..220, Topology::Changing).await;
     assert_eq!(counts.rerouted, 60, "each region once in each schedule");
 }
 
-/// The schedules would see it if a message went where it may not. What the protocol does wrong with gaps and old sessions
-/// does not show here, where links keep order and drop old answers: its own schedules see that.
+/// The schedules detect a residency violation. Faults in handling gaps and stale sessions do not show here, because
+/// links keep order and drop stale replies; the protocol's own schedules cover them.
 #[cfg(debug_assertions)]
 #[test]
-fn a_message_that_goes_where_it_may_not_is_seen() {
+fn residency_violation_is_detected() {
     use meridian_geo_protocol::{Mutant, with_mutant};
     let fails = |seed: u64| {
         let run = move || {
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
             let mut counts = Counts::default();
-            runtime.expect("a runtime").block_on(schedule(seed, Ways::Mesh, &mut counts));
+            runtime.expect("a runtime").block_on(schedule(seed, Topology::Mesh, &mut counts));
         };
         with_mutant(Mutant::ShipsNarrowed, || std::panic::catch_unwind(run)).is_err()
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meridian_geo_protocol::StallReason;
 use meridian_geo_protocol::link::LinkState;
 
-use crate::stories::{change_link, covered, publish, two};
+use crate::scenarios::{change_link, covered, publish, two};
 use crate::world::region::place;
 use crate::world::{World, region, until};
 
@@ -20,7 +20,7 @@ async fn connected() -> World {
 
 /// Open streams at each node of `b`.
 fn streams(world: &World) -> [usize; 2] {
-    [0, 1].map(|node| world.regions["b"].entries[node].sessions().len())
+    [0, 1].map(|node| world.regions["b"].receivers[node].sessions().len())
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,12 +1,11 @@
-//! Each published reason of a stall, induced: the link says it, names the log where it is one, and goes on by itself
-//! once the cause is gone.
+//! Induces each stall reason, and checks that the link reports it and recovers once the cause is gone.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::world::region::{of, place};
 use crate::world::{World, region, until};
-use meridian_commitlog::Origins;
+use meridian_api::Origins;
 use meridian_geo_link::LinkStatus;
 use meridian_geo_protocol::link::LinkState;
 use meridian_geo_protocol::{RouteEpoch, Routes, StallReason};
@@ -22,7 +21,7 @@ async fn two() -> World {
     world
 }
 
-async fn publish(world: &mut World, at: &meridian_geo_link::Place) {
+async fn publish(world: &mut World, at: &meridian_geo_link::PartitionName) {
     let everywhere = world.everywhere();
     world.at("a").publish(at, 1, 10, &everywhere).await;
 }
@@ -118,7 +117,7 @@ async fn destination_partition_missing() {
     publish(&mut world, &place(1)).await;
     let status = says(&world, StallReason::DestinationPartitionMissing).await;
     assert_eq!(status.stalled.map(|(place, _)| place), Some(place(1)));
-    // Others travel meanwhile.
+    // Other partitions are replicated meanwhile.
     publish(&mut world, &place(0)).await;
     until("the other partition is shipped", || world.is_even(&[place(0)])).await;
     world.at("b").create(&place(1), &everywhere);
@@ -247,7 +246,7 @@ async fn unauthorized() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_namespace_is_nobodys_business() {
+async fn unshared_namespace_is_not_replicated() {
     let mut world = two().await;
     world.at("a").create(&of("private", 0), &RegionSet::Everywhere);
     publish(&mut world, &of("private", 0)).await;

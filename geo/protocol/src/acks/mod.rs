@@ -1,94 +1,97 @@
-//! Replicated subscriptions: which messages are acked, the same in every region, holes included (GEO-4).
+//! The ack state of a replicated subscription, which converges in all regions, individual acks included (GEO-4).
 //!
-//! State, not operations, is exchanged, so it may be lost, repeated and reordered. An epoch is (counter, region),
-//! totally ordered; the region in it is the active one, and only there consumers ack. Within an epoch the join is
-//! union. A higher epoch replaces what is there, if all of it came; of a part alone nothing is taken and the whole is
-//! asked for. A lower epoch is dropped. Create, seek, takeover and delete each begin an epoch.
+//! Regions exchange state rather than operations, so messages may be lost, duplicated and reordered. An epoch is a
+//! totally ordered pair (counter, region). Its region is the active one, and consumers ack only there. Create, seek,
+//! takeover and delete each begin an epoch. The join of two states depends on their epochs:
 //!
-//! Offsets are those of the origins' logs, so they mean the same everywhere, and acks may come before their messages.
-//! What a region skipped is settled there and acked nowhere: it is never in here.
+//! - Within an epoch, it is the union.
+//! - A full state of a higher epoch replaces the local one. A delta of one is ignored, and the full state is requested.
+//! - A lower epoch is dropped.
+//!
+//! Offsets are those of the origin logs, so they mean the same in every region, and an ack may arrive before its
+//! message. An offset that a region skipped counts as settled there, but is never part of the ack state.
 
 mod set;
 #[cfg(test)]
-mod stories;
-mod told;
+mod tests;
+mod update;
 
 use meridian_model::{LogId, Offset, OffsetRange, OffsetRanges, Region, limits};
 
 pub use self::set::AckSet;
-pub use self::told::{Told, ToldError};
+pub use self::update::{AckUpdate, AckUpdateError};
 
-/// The version of a subscription's state, and who is active in it.
+/// The version of a subscription's ack state, and its active region.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AckEpoch {
-    /// One above the highest that its region knew when it began.
+    /// One more than the highest counter that the region knew when it began the epoch.
     pub counter: u64,
     /// The active region. Breaks ties between regions that began an epoch at once.
     pub region: Region,
 }
 
-/// One partition's acks of one subscription, in one region. Replicated state of that partition.
+/// One region's acks of one subscription in one partition. Part of the partition's replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AckState {
     here: Region,
-    /// `None` until anything was heard of the subscription.
+    /// `None` until the subscription is created here or received from another region.
     epoch: Option<AckEpoch>,
     deleted: bool,
     acked: AckSet,
-    /// Acked here since the last delta.
+    /// The offsets acked locally since the last delta.
     dirty: AckSet,
 }
 
-/// Why an operation is refused.
+/// The reason why an operation on the ack state is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AckRefused {
-    /// Another region is the active one. Take over, or ack there.
-    #[error("region {active} is the active one of this subscription")]
+    /// Another region is active. Take over, or ack there.
+    #[error("the subscription is active in region {active}")]
     NotActive {
-        /// Which.
+        /// The active region.
         active: Region,
     },
-    /// The subscription does not exist, or does no more.
+    /// The subscription does not exist, or was deleted.
     #[error("the subscription does not exist")]
     Absent,
-    /// It exists already.
-    #[error("the subscription exists")]
+    /// The subscription already exists.
+    #[error("the subscription already exists")]
     Exists,
-    /// More holes than may be kept ([`limits::GEO_ACK_RANGES_MAX`]). Acking what lies in the holes helps.
-    #[error("too many holes: ack older messages first")]
+    /// The acked ranges would exceed [`limits::GEO_ACK_RANGES_MAX`]. Acking the messages between them merges ranges.
+    #[error("too many individually acked ranges; ack older messages first")]
     TooManyRanges,
 }
 
-/// What became of something that another region told.
+/// The result of joining another region's update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Joined {
-    /// It was of a lower epoch: dropped.
+    /// The update had a lower epoch and was dropped.
     Dropped,
-    /// It was of this epoch: so many offsets are new.
+    /// The update had the same epoch, and added this many offsets.
     United(u64),
-    /// It was of a higher epoch, and replaced what was here. Deliveries of the old epoch are void.
+    /// The update had a higher epoch and replaced the local state. Deliveries of the old epoch are void.
     Adopted,
-    /// It was a part of a higher epoch, or there are too many holes between parts: the whole is needed.
+    /// The full state is needed: the update was a delta of a higher epoch, or the union would have too many ranges.
     AskWhole,
 }
 
 impl AckState {
-    /// Nothing is known yet.
+    /// Creates the state of a subscription that this region does not know yet.
     pub fn unknown(here: Region) -> Self {
         Self { here, epoch: None, deleted: false, acked: AckSet::default(), dirty: AckSet::default() }
     }
 
-    /// As it was kept: the epoch in force, whether it deleted the subscription, and what is acked.
+    /// Restores a stored state from its epoch, whether that epoch deleted the subscription, and the acked offsets.
     pub fn restored(here: Region, epoch: Option<AckEpoch>, deleted: bool, acked: AckSet) -> Self {
         Self { here, epoch, deleted, acked, dirty: AckSet::default() }
     }
 
-    /// The region whose state this is.
+    /// Returns the local region.
     pub fn here(&self) -> &Region {
         &self.here
     }
 
-    /// The epoch in force.
+    /// Returns the current epoch.
     pub fn epoch(&self) -> Option<&AckEpoch> {
         self.epoch.as_ref()
     }
@@ -98,22 +101,22 @@ impl AckState {
         self.epoch.is_some() && !self.deleted
     }
 
-    /// Whether consumers may ack here.
+    /// Whether consumers may ack in this region.
     pub fn is_active(&self) -> bool {
         self.is_live() && self.epoch.as_ref().is_some_and(|epoch| epoch.region == self.here)
     }
 
-    /// What is acked.
+    /// Returns the acked offsets.
     pub fn acked(&self) -> &AckSet {
         &self.acked
     }
 
-    /// Whether a message is settled here: acked somewhere, or skipped here.
+    /// Whether a message is settled in this region: acked in any region, or skipped in this one.
     pub fn is_settled(&self, log: LogId, offset: Offset, skipped: &OffsetRanges) -> bool {
         self.acked.contains(log, offset) || skipped.contains(offset)
     }
 
-    /// Creates the subscription, with what is settled from the beginning. This region becomes the active one.
+    /// Creates the subscription with `base` already acked, and makes this region active.
     pub fn create(&mut self, base: AckSet) -> Result<(), AckRefused> {
         if self.is_live() {
             return Err(AckRefused::Exists);
@@ -121,41 +124,41 @@ impl AckState {
         self.begin(false, 0, base)
     }
 
-    /// Makes this region the active one, above any epoch with this counter, whoever was active before. `base`: exactly
-    /// that is settled from now on; `None`: what is known to be.
+    /// Makes this region active, in an epoch above both the current one and `counter`. The acked set becomes exactly
+    /// `base`, or is kept if `base` is `None`.
     ///
-    /// A subscription has many partitions, each with an epoch of its own. With the same counter for all of them, of two
-    /// regions that do this at once the same one wins everywhere.
+    /// Each partition of a subscription has its own epoch. Passing the same counter to all of them ensures that, when
+    /// two regions do this concurrently, the same region wins in every partition.
     pub fn begin_above(&mut self, counter: u64, base: Option<AckSet>) -> Result<(), AckRefused> {
         let base = base.unwrap_or_else(|| self.acked.clone());
         self.begin(false, counter, base)
     }
 
-    /// Makes this region the active one, with the acks that it knows. Planned, the old region stops first and
-    /// tells all; forced, what had not arrived is delivered again.
+    /// Makes this region active, with the acks that it has. In a planned takeover the old region first stops and sends
+    /// its full state. In a forced one, messages whose acks had not arrived are redelivered.
     pub fn take_over(&mut self) -> Result<(), AckRefused> {
         self.live()?;
         self.begin(false, 0, self.acked.clone())
     }
 
-    /// Moves the subscription: exactly `base` is settled from now on.
+    /// Seeks the subscription: the acked set becomes exactly `base`.
     pub fn seek(&mut self, base: AckSet) -> Result<(), AckRefused> {
         self.active()?;
         self.begin(false, 0, base)
     }
 
-    /// Deletes the subscription. The epoch stays, so that nothing old can bring it back.
+    /// Deletes the subscription. The epoch is kept as a tombstone, so that an old update cannot revive it.
     pub fn delete(&mut self) -> Result<(), AckRefused> {
         self.live()?;
         self.begin(true, 0, AckSet::default())
     }
 
-    /// A consumer acked messages that were delivered here.
+    /// Records a consumer's acks of messages that were delivered in this region.
     pub fn ack(&mut self, log: LogId, ranges: &[OffsetRange]) -> Result<(), AckRefused> {
         self.active()?;
-        // Room is judged before anything changes: refused means refused whole.
-        let holes = self.acked.ranges() + ranges.len();
-        if holes > limits::GEO_ACK_RANGES_MAX && self.grown(log, ranges) > limits::GEO_ACK_RANGES_MAX {
+        // Check the limit before changing anything, so that a refusal is atomic.
+        let most = self.acked.ranges() + ranges.len();
+        if most > limits::GEO_ACK_RANGES_MAX && self.grown(log, ranges) > limits::GEO_ACK_RANGES_MAX {
             return Err(AckRefused::TooManyRanges);
         }
         for range in ranges {
@@ -165,8 +168,9 @@ impl AckState {
         Ok(())
     }
 
-    /// A consumer acked everything up to, and without, a place: per origin log the floor that the local offset stood
-    /// for when this was applied. What was skipped here below the floor stays unacked: elsewhere it is a message.
+    /// Records a cumulative ack. `floor` (exclusive) is the offset in `log` that the local offset corresponded to when
+    /// the ack was applied. Offsets below it that this region skipped stay unacked, because other regions have messages
+    /// there.
     pub fn ack_through(
         &mut self,
         log: LogId,
@@ -178,20 +182,20 @@ impl AckState {
         self.ack(log, &covered)
     }
 
-    /// Joins what another region told.
-    pub fn join(&mut self, told: &Told) -> Joined {
+    /// Joins an update from another region.
+    pub fn join(&mut self, update: &AckUpdate) -> Joined {
         let order = match (&self.epoch, planted!(CounterOnly)) {
-            (Some(ours), true) => told.epoch.counter.cmp(&ours.counter),
-            (ours, _) => Some(&told.epoch).cmp(&ours.as_ref()),
+            (Some(ours), true) => update.epoch.counter.cmp(&ours.counter),
+            (ours, _) => Some(&update.epoch).cmp(&ours.as_ref()),
         };
         if order.is_lt() && !planted!(JoinsLowerEpoch) {
             return Joined::Dropped;
         }
         if order.is_gt() {
-            return self.adopt(told);
+            return self.adopt(update);
         }
         let mut united = self.acked.clone();
-        let news = united.unite(&told.acked);
+        let news = united.unite(&update.acked);
         if united.ranges() > limits::GEO_ACK_RANGES_MAX {
             return Joined::AskWhole;
         }
@@ -199,38 +203,39 @@ impl AckState {
         Joined::United(news)
     }
 
-    fn adopt(&mut self, told: &Told) -> Joined {
-        if !told.whole && !planted!(AdoptsPart) {
+    fn adopt(&mut self, update: &AckUpdate) -> Joined {
+        if !update.whole && !planted!(AdoptsPart) {
             return Joined::AskWhole;
         }
-        let before = std::mem::replace(&mut self.acked, told.acked.clone());
+        let before = std::mem::replace(&mut self.acked, update.acked.clone());
         if planted!(KeepsLowerSet) {
             self.acked.unite(&before);
         }
-        self.epoch = Some(told.epoch.clone());
-        self.deleted = told.deleted;
+        self.epoch = Some(update.epoch.clone());
+        self.deleted = update.deleted;
         self.dirty = AckSet::default();
         Joined::Adopted
     }
 
-    /// What was acked here since this was last asked, for every other region. What gets lost is found by digests.
-    pub fn take_delta(&mut self) -> Option<Told> {
+    /// Returns the local acks since the last call, to send to every other region. Digests detect lost deltas.
+    pub fn take_delta(&mut self) -> Option<AckUpdate> {
         let acked = std::mem::take(&mut self.dirty);
         let epoch = self.epoch.clone().filter(|_| !acked.is_empty())?;
-        Some(Told { epoch, deleted: self.deleted, whole: false, acked })
+        Some(AckUpdate { epoch, deleted: self.deleted, whole: false, acked })
     }
 
-    /// Everything.
-    pub fn whole(&self) -> Option<Told> {
+    /// Returns the full state.
+    pub fn whole(&self) -> Option<AckUpdate> {
         let epoch = self.epoch.clone()?;
-        Some(Told { epoch, deleted: self.deleted, whole: true, acked: self.acked.clone() })
+        Some(AckUpdate { epoch, deleted: self.deleted, whole: true, acked: self.acked.clone() })
     }
 
-    /// 32 bytes that are equal exactly where the states are. Told now and then; who differs tells the whole.
+    /// Returns a hash that is equal exactly when two states are. Regions exchange it periodically, and send the full
+    /// state on a mismatch.
     pub fn digest(&self) -> [u8; 32] {
         let mut bytes = Vec::new();
-        if let Some(told) = self.whole() {
-            told.encode(&mut bytes);
+        if let Some(update) = self.whole() {
+            update.encode(&mut bytes);
         }
         if planted!(DigestOfEnds) {
             bytes.truncate(64);

@@ -6,15 +6,15 @@ use meridian_model::{LogId, Offset, OffsetRange, OffsetRanges, limits};
 
 use crate::wire::{OutOfBytes, Reader};
 
-/// Offsets by origin log. Equal sets are equal values and have equal bytes.
+/// Offsets by origin log. The representation is canonical: equal sets compare equal and have the same encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AckSet {
-    /// None of them is empty.
+    /// No entry is empty.
     logs: BTreeMap<LogId, OffsetRanges>,
 }
 
 impl AckSet {
-    /// Everything below a floor in each log.
+    /// Returns the set of all offsets below each log's floor (exclusive).
     pub fn below(floors: impl IntoIterator<Item = (LogId, Offset)>) -> Self {
         let mut set = Self::default();
         floors.into_iter().for_each(|(log, floor)| set.insert(log, OffsetRange::new(Offset(0), floor)));
@@ -28,17 +28,17 @@ impl AckSet {
         }
     }
 
-    /// Whether it has an offset.
+    /// Whether the set contains the offset.
     pub fn contains(&self, log: LogId, offset: Offset) -> bool {
         self.logs.get(&log).is_some_and(|ranges| ranges.contains(offset))
     }
 
-    /// What it has of a log. `None`: nothing.
+    /// Returns the offsets of one log, or `None` if there are none.
     pub fn of(&self, log: LogId) -> Option<&OffsetRanges> {
         self.logs.get(&log)
     }
 
-    /// What it has and another set has not.
+    /// Returns the set difference `self - other`.
     pub fn without(&self, other: &AckSet) -> AckSet {
         let mut left = Self::default();
         for (log, ranges) in self.logs() {
@@ -56,27 +56,27 @@ impl AckSet {
         all.map(|(log, range)| self.logs.entry(*log).or_default().insert(range)).sum()
     }
 
-    /// Ranges over all logs: what it takes to keep it.
+    /// Returns the number of ranges in all logs, which determines the set's size in memory.
     pub fn ranges(&self) -> usize {
         self.logs.values().map(OffsetRanges::ranges).sum()
     }
 
-    /// Whether there is nothing.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.logs.is_empty()
     }
 
-    /// By log.
+    /// Iterates over the ranges of each log, in log id order.
     pub fn logs(&self) -> impl Iterator<Item = (LogId, &OffsetRanges)> {
         self.logs.iter().map(|(log, ranges)| (*log, ranges))
     }
 
-    /// Forgets a log that no region has any more.
+    /// Removes a log that no region stores any more.
     pub fn forget(&mut self, log: LogId) {
         self.logs.remove(&log);
     }
 
-    /// Appends the bytes.
+    /// Appends the encoded set to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&(self.logs.len() as u32).to_le_bytes());
         for (log, ranges) in &self.logs {
@@ -89,7 +89,7 @@ impl AckSet {
         }
     }
 
-    /// Takes a set off the front. `None`: there is none.
+    /// Decodes a set from the front of `bytes` and advances past it. Returns `None` if it is malformed.
     pub fn take(bytes: &mut &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         let set = Self::decode(&mut reader).ok()?;
@@ -117,7 +117,7 @@ impl AckSet {
     }
 }
 
-/// In order, none empty, none touching the next: the one way to write a set.
+/// Decodes ranges in canonical form only: ascending, non-empty and not adjacent.
 fn decode_ranges(reader: &mut Reader<'_>, count: usize) -> Result<OffsetRanges, OutOfBytes> {
     let (mut ranges, mut end) = (OffsetRanges::new(), None);
     for _ in 0..count {

@@ -1,8 +1,9 @@
-//! Where two regions first differ: the range in which that may be shrinks by a factor of [`HEADS_MAX`] a round.
+//! Searches for the first offset at which two regions differ.
 //!
-//! Heads are chained, so one that is equal proves all before it, and one that differs makes all behind it differ. The
-//! exception is an unverified skip (`Heads::unverified`), behind which heads may be equal again: then what is found is a
-//! difference, and need not be the first.
+//! Each round narrows the range by a factor of [`HEADS_MAX`]. Heads are chained, so an equal head proves that
+//! everything before it is equal, and after a differing head all later ones differ. The exception is an unverified skip
+//! (`Heads::unverified`), after which heads may be equal again. The search then finds a difference, but not necessarily
+//! the first.
 
 use std::collections::BTreeMap;
 
@@ -10,34 +11,34 @@ use meridian_model::{Head, Offset};
 
 use super::{AskHeads, HEADS_MAX, HeadAt, Heads};
 
-/// What came of it.
+/// The result of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Whatever both know is the same.
+    /// All heads that both sides know are equal.
     Same {
-        /// Up to the last place that both know. `None`: there is none.
+        /// The last offset at which both sides know the head, if there is one.
         to: Option<Offset>,
     },
-    /// They differ behind `after`, at the latest at `at`.
+    /// The logs differ after offset `after`, and no later than `at`.
     Differ {
-        /// The last place where they are the same. `None`: they differ at the first one that both know.
+        /// The last offset with equal heads. `None` if they differ at the first one that both sides know.
         after: Option<Offset>,
-        /// The first place where they are not.
+        /// The first offset with different heads.
         at: Offset,
-        /// The first side's head there.
+        /// The first side's head at `at`.
         ours: Head,
-        /// The other side's.
+        /// The other side's head at `at`.
         theirs: Head,
     },
 }
 
-/// One comparison: ask both sides, take both answers, until nothing is to be asked.
+/// A search in progress. The caller queries both sides and passes in their answers until there is a verdict.
 #[derive(Clone, Debug)]
 pub struct Comparison {
-    /// Places that were not compared and may matter lie in `from..to`.
+    /// The offsets that remain to be compared are in `from..to`.
     from: Offset,
     to: Offset,
-    /// Every place is asked for, because none of a sample was known to both sides.
+    /// Whether to request every boundary, because the last sample had none that both sides knew.
     each: bool,
     same: Option<Offset>,
     differ: Option<(Offset, Head, Head)>,
@@ -45,19 +46,19 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Of what both sides have: where each of them starts and ends is in any answer of it.
+    /// Starts a comparison of the range that both sides store. Any answer from a side contains its bounds.
     pub fn new(ours: &Heads, theirs: &Heads) -> Self {
         let (from, to) = (ours.start.max(theirs.start), ours.end.min(theirs.end).plus(1));
         Self { from, to, each: false, same: None, differ: None, heads_max: HEADS_MAX }
     }
 
-    /// The same in smaller steps.
+    /// Limits the number of heads per round.
     #[cfg(test)]
     pub(super) fn by(self, heads_max: usize) -> Self {
         Self { heads_max, ..self }
     }
 
-    /// What to ask both sides next.
+    /// Returns the next query for both sides, or the verdict if the search is over.
     pub fn ask(&self) -> Result<AskHeads, Verdict> {
         if self.from >= self.to {
             return Err(self.verdict());
@@ -77,7 +78,7 @@ impl Comparison {
         }
     }
 
-    /// Takes what both sides answered to [`Comparison::ask`].
+    /// Processes both sides' answers to [`Comparison::ask`].
     pub fn take(&mut self, ours: &[HeadAt], theirs: &[HeadAt]) {
         let Ok(asked) = self.ask() else { return };
         let theirs: BTreeMap<Offset, Head> = theirs.iter().map(|at| (at.offset, at.head)).collect();
@@ -94,7 +95,7 @@ impl Comparison {
             self.from = offset.plus(1);
         }
         if asked.step == 1 {
-            // Every place so far was told.
+            // Every boundary in the requested range was returned.
             self.from = self.from.max(asked.from.plus(asked.count as u64));
         }
         self.each = !any;

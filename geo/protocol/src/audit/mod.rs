@@ -1,44 +1,44 @@
-//! Whether two regions have the same of a log, and where they first differ: by heads, without moving a message.
+//! Compares two regions' replicas of a log by their chain heads, without transferring messages.
 //!
-//! Heads are known where a batch or a skip ends. Two regions need not know them at the same places: skips that follow
-//! each other become one on their way. Only places that both know are compared.
+//! A head is known at each boundary, which is the end of a batch or a skip. Two regions may know different boundaries,
+//! because adjacent skips are merged in transit. Only boundaries that both know are compared.
 
 mod comparison;
-mod recount;
 #[cfg(test)]
 mod tests;
+mod verify;
 
 use meridian_model::{Head, Offset};
 
 pub use self::comparison::{Comparison, Verdict};
-pub use self::recount::{Damage, Recount};
+pub use self::verify::{ChainVerifier, Damage};
 
-/// Heads in one answer.
+/// The maximum number of heads per answer.
 pub const HEADS_MAX: usize = 1_024;
 
-/// A place of a log, and what everything before it hashes to.
+/// A boundary of a log, and the hash of everything before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadAt {
-    /// Where a batch or a skip ends.
+    /// The end offset (exclusive) of a batch or a skip.
     pub offset: Offset,
-    /// The head there.
+    /// The chain head at that offset.
     pub head: Head,
 }
 
-/// Which heads to tell: of the first place at or behind `from`, and at or behind each further `step` offsets, those
-/// steps counted from `from`. No place twice.
+/// A query for heads. For each `n` below `count`, it selects the first boundary at or after `from + n * step`. No
+/// boundary is returned twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AskHeads {
-    /// The first place is not before this.
+    /// The first sample offset (inclusive).
     pub from: Offset,
-    /// Offsets from one step to the next, at least 1.
+    /// The distance between sample offsets, at least 1.
     pub step: u64,
-    /// Steps, at most [`HEADS_MAX`].
+    /// The number of sample offsets, at most [`HEADS_MAX`].
     pub count: usize,
 }
 
 impl AskHeads {
-    /// The offsets at or behind which places are told.
+    /// Iterates over the sample offsets.
     pub fn steps(self) -> impl Iterator<Item = Offset> {
         let (AskHeads { from, count, .. }, step) = (self, self.step.max(1));
         (0..count.min(HEADS_MAX) as u64)
@@ -46,16 +46,16 @@ impl AskHeads {
     }
 }
 
-/// What one side knows of a log.
+/// One side's answer to a query for heads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Heads {
-    /// The first place whose head is known: below, it was trimmed.
+    /// The first boundary with a known head. Earlier ones were trimmed.
     pub start: Offset,
-    /// The last one.
+    /// The last boundary with a known head.
     pub end: Offset,
-    /// Offsets that were taken without comparing histories: another one may begin behind them, and what lies before is
-    /// then not proved by what lies behind. 0 for a region's own log.
+    /// The number of offsets accepted without comparing histories. A different history may begin after them, so later
+    /// heads do not prove the earlier part. 0 for a region's own log.
     pub unverified: u64,
-    /// What was asked, in order.
+    /// The requested heads, in offset order.
     pub heads: Vec<HeadAt>,
 }

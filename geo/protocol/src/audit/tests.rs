@@ -1,4 +1,4 @@
-//! Comparisons of random logs, and a chain computed anew.
+//! Tests of comparisons on random logs, and of chain verification.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::frame::{Skip, SkipReason};
 
-/// Heads by place, as one side knows them.
+/// The heads that one side knows, by offset.
 type Side = BTreeMap<Offset, Head>;
 
 fn heads(side: &Side, ask: AskHeads) -> Heads {
@@ -23,7 +23,7 @@ fn heads(side: &Side, ask: AskHeads) -> Heads {
     Heads { start: ends(side.first_key_value()), end: ends(side.last_key_value()), unverified: 0, heads }
 }
 
-/// The verdict, and after how many rounds.
+/// Returns the verdict and the number of rounds.
 fn compare(ours: &Side, theirs: &Side, heads_max: usize) -> (Verdict, usize) {
     let first = AskHeads { from: Offset(0), step: 1, count: 0 };
     let mut comparison = Comparison::new(&heads(ours, first), &heads(theirs, first)).by(heads_max);
@@ -39,7 +39,7 @@ fn compare(ours: &Side, theirs: &Side, heads_max: usize) -> (Verdict, usize) {
     unreachable!("a comparison ends")
 }
 
-/// Places of a log, and its heads where its past is the one with this number.
+/// Returns a log's boundaries, with the heads of the numbered history.
 fn side(places: &[u64], history: u8, other_from: usize) -> Side {
     let head = |nth: usize| {
         let mut head = [0; 32];
@@ -61,7 +61,7 @@ fn places(gaps: &[u64]) -> Vec<u64> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// GEO-1: the first place that both know and where they differ, and the last where they do not.
+    /// GEO-1: the search finds the first common boundary that differs, and the last one that does not.
     #[test]
     fn the_first_difference_is_found_whatever_places_each_side_knows(
         gaps in prop::collection::vec(1u64..40, 0..200),
@@ -114,7 +114,7 @@ proptest! {
             items.push((OffsetRange::new(base, at), bytes, head));
         }
         let flipped = flipped.index(items.len());
-        let (mut recount, mut damage) = (Recount::new(Offset(0), Head::initial(log)), None);
+        let (mut recount, mut damage) = (ChainVerifier::new(Offset(0), Head::initial(log)), None);
         for (nth, (range, bytes, after)) in items.iter().enumerate() {
             let Some((count, bytes)) = bytes else {
                 let (range, after) = (*range, *after);
@@ -146,7 +146,7 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(20))]
 
-    /// Where both know the same places, four rounds do for ten million messages.
+    /// If both sides know the same boundaries, four rounds suffice for ten million messages.
     #[test]
     fn a_long_log_takes_few_rounds(batch in 1u64..200, other_from: prop::sample::Index) {
         let places: Vec<u64> = (0..=50_000).map(|nth| nth * batch).collect();

@@ -1,4 +1,4 @@
-//! What becomes of a frame.
+//! The possible outcomes of applying a frame.
 
 use meridian_model::{Head, Leaf, LogId, Offset, Region};
 use serde::{Deserialize, Serialize};
@@ -10,84 +10,84 @@ use crate::route::RouteEpoch;
 /// The decision about one frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// All of it is stored, in one step.
+    /// The whole frame is stored, atomically.
     Accept(Accepted),
-    /// All of it was stored or skipped before. The sender may forget it.
+    /// The whole frame is a duplicate of offsets already stored or skipped. The sender may discard it.
     Ignore {
-        /// Up to where this destination has everything.
+        /// The destination's watermark (exclusive).
         watermark: Offset,
-        /// The head there.
+        /// The chain head at the watermark.
         head: Head,
     },
-    /// Nothing of it is stored.
+    /// No part of the frame is stored.
     Refuse(Refused),
 }
 
-/// What to write, in one atomic step.
+/// The changes to write, in one atomic step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accepted {
-    /// Whose messages.
+    /// The origin log.
     pub log: LogId,
-    /// To append, in this order.
+    /// The batches to append, in order.
     pub batches: Vec<Arrived>,
-    /// To record, so that readers, tokens and acks know of them.
+    /// The skips to record, which readers, tokens and acks need.
     pub skips: Vec<Skip>,
-    /// The watermark from now on.
+    /// The new watermark (exclusive).
     pub watermark: Offset,
-    /// The origin's head there.
+    /// The origin's chain head at the new watermark.
     pub head: Head,
 }
 
 /// A batch to append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arrived {
-    /// As it came.
+    /// The batch as received.
     pub shipped: Shipped,
-    /// What it hashes to: the local chain needs it too.
+    /// The batch's hash, which the local chain also needs.
     pub leaf: Leaf,
 }
 
-/// Why a frame is refused. [`Refused::reason`] names each.
+/// The reason why a frame is refused. [`Refused::reason`] names each.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refused {
-    /// It does not begin at the watermark. The sender goes on from there: that always helps.
-    #[error("the frame does not continue at {watermark}; ship from there")]
+    /// The frame does not begin at the watermark. The sender can always recover by resuming from there.
+    #[error("the frame does not begin at the watermark {watermark}; resend from there")]
     Gap {
-        /// Up to where this destination has everything.
+        /// The destination's watermark (exclusive).
         watermark: Offset,
-        /// The head there.
+        /// The chain head at the watermark.
         head: Head,
     },
-    /// The histories differ. The link halts until an operator has decided.
-    #[error("the origin's history is another one: {0}")]
+    /// The histories differ. The link halts until an operator intervenes.
+    #[error("the log's histories have diverged: {0}")]
     Diverged(Divergence),
-    /// Not from the upstream of the present route, or not under its epoch. The sender must learn the route.
-    #[error("the upstream is {upstream} under route epoch {epoch}")]
+    /// The frame's upstream or route epoch is not the current one. The sender must learn the route.
+    #[error("the destination expects upstream region {upstream} under route epoch {epoch}")]
     WrongRoute {
-        /// Who may ship.
+        /// The region that may send the log.
         upstream: Region,
-        /// Under which epoch.
+        /// The current route epoch.
         epoch: RouteEpoch,
     },
-    /// The log is not known here: never let in, or its topic was deleted.
-    #[error("this destination does not take messages of that log")]
+    /// The log is not open at the destination: it never was, or its topic was deleted.
+    #[error("the destination does not accept this origin log")]
     ForeignOrigin,
-    /// A batch must not be here. The sender is wrong; nothing of the frame gets into the log.
-    #[error("the batch at {at} must not be stored in this region")]
+    /// A batch's region sets exclude the destination. The sender is at fault, and no part of the frame is proposed.
+    #[error("residency forbids storing the batch at offset {at} in the destination region")]
     Residency {
-        /// Its first offset.
+        /// The batch's first offset.
         at: Offset,
     },
-    /// More bytes than are taken at once. Smaller frames help.
-    #[error("more than {bytes_max} bytes are not taken in one frame")]
+    /// The frame exceeds the destination's size limit. Smaller frames help.
+    #[error("the frame exceeds the destination's limit of {bytes_max} bytes")]
     Oversized {
-        /// What is taken, in bytes.
+        /// The limit, in bytes.
         bytes_max: usize,
     },
 }
 
 impl Refused {
-    /// Its name in replies between regions and in metrics. No client gets it.
+    /// Returns the name used in metrics and in replies between regions. Clients never see it.
     pub fn reason(&self) -> &'static str {
         match self {
             Refused::Gap { .. } => "GEO_GAP",

@@ -1,10 +1,12 @@
-//! What a destination has of each origin log, and what a frame does to it (GEO-1, GEO-3, GEO-5).
+//! Tracks a destination's coverage of each origin log, and applies frames to it (GEO-1, GEO-3, GEO-5).
 //!
-//! The watermark is the origin offset up to which every message was stored here or explicitly skipped. A frame is
-//! accepted if and only if it begins there, on the same history, from the upstream of the present route. "At or below
-//! the maximum means duplicate" loses messages when a pipelined head fails (Apache Pulsar #26113).
+//! The watermark is the origin offset below which every message was stored here or explicitly skipped. A frame is
+//! accepted if and only if it begins at the watermark, has the same history, and comes from the upstream of the current
+//! route. The weaker rule "at or below the maximum means duplicate" loses messages when the head of a pipeline fails
+//! (Apache Pulsar #26113).
 //!
-//! [`Coverage::admit`] is asked by the leader before it proposes; [`Coverage::apply`] decides, in every replica alike.
+//! The leader calls [`Coverage::admit`] before it proposes a frame. [`Coverage::apply`] makes the final decision,
+//! deterministically on every replica.
 
 mod decision;
 mod row;
@@ -16,6 +18,7 @@ use meridian_model::{Head, LogId, Region, limits};
 pub use self::decision::{Accepted, Arrived, Decision, Refused};
 pub use self::row::{CoverageRow, Divergence};
 use crate::frame::{Frame, Item, Skip, Verified};
+use crate::residency::forbidden_batches;
 use crate::route::RouteEpoch;
 
 /// The coverage of one partition: replicated state, one row for each origin log.
@@ -25,43 +28,44 @@ pub struct Coverage {
     rows: BTreeMap<LogId, CoverageRow>,
 }
 
-/// Why a row cannot be made or changed. Trying again does not help.
+/// The reason why a row cannot be created or changed. Retrying does not help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CoverageError {
-    /// The partition remembers as many origin logs as it may ([`limits::GEO_ORIGINS_MAX`]).
+    /// The partition already tracks [`limits::GEO_ORIGINS_MAX`] origin logs.
     #[error("too many origin logs in this partition")]
     TooMany,
-    /// The log has a row, with another origin.
+    /// The log already has a row with a different origin.
     #[error("this log belongs to another region")]
     OtherOrigin,
-    /// There is no row for the log, or it was closed.
-    #[error("this log is not let in here")]
+    /// The log has no row, or is closed.
+    #[error("this origin log is not open in this partition")]
     Unknown,
-    /// A newer route is in force.
+    /// A newer route epoch is in force.
     #[error("a newer route epoch is in force: {0}")]
     StaleEpoch(RouteEpoch),
 }
 
 impl Coverage {
-    /// Of a partition in this region that has nothing from others yet.
+    /// Creates the empty coverage of a partition in region `here`.
     pub fn new(here: Region) -> Self {
         Self { here, rows: BTreeMap::new() }
     }
 
-    /// Of what was stored.
+    /// Restores the coverage from stored rows.
     pub fn restored(here: Region, rows: BTreeMap<LogId, CoverageRow>) -> Self {
         Self { here, rows }
     }
 
-    /// This region.
+    /// Returns the local region.
     pub fn here(&self) -> &Region {
         &self.here
     }
 
-    /// Lets a log in: from now on its frames are believed, if they come from the upstream. Asked again, it changes
-    /// nothing. A log that was closed goes on where it was, under an epoch above the one it was closed under: an
-    /// opening that comes late opens nothing. The row begins at offset 0, whatever the log's first own offset is: what lies before is skipped by
-    /// the first frame, so that a first frame that was lost cannot be a gap.
+    /// Opens a log, so that its frames are accepted from `upstream`. Idempotent.
+    ///
+    /// A closed log resumes at its watermark, but only under a higher epoch than it was closed under, so a delayed open
+    /// has no effect. A new row begins at offset 0, whatever the log's first own offset is. The first frame skips the
+    /// offsets before that, so a lost first frame cannot leave an undetected gap.
     pub fn open(
         &mut self,
         log: LogId,
@@ -87,7 +91,7 @@ impl Coverage {
         Ok(())
     }
 
-    /// Starts a route epoch for a log. Whether it may start is decided by [`crate::route::RouteChange`].
+    /// Starts a route epoch for a log. [`crate::route::RouteChange`] decides whether it may start.
     pub fn reroute(&mut self, log: LogId, upstream: Region, epoch: RouteEpoch) -> Result<(), CoverageError> {
         let row = self.rows.get_mut(&log).filter(|row| !row.closed).ok_or(CoverageError::Unknown)?;
         if epoch < row.epoch || (epoch == row.epoch && upstream != row.upstream) {
@@ -97,8 +101,8 @@ impl Coverage {
         Ok(())
     }
 
-    /// Lets a log in no longer, from this epoch on: its topic was deleted, or its region is no longer replicated from.
-    /// What is covered stays known: forgotten, a log that is let in again would be stored twice.
+    /// Closes a log from `epoch` on, because its topic was deleted or its region is no longer a source. The row is
+    /// kept, because otherwise a reopened log would be stored twice.
     pub fn close(&mut self, log: LogId, epoch: RouteEpoch) -> Result<(), CoverageError> {
         let row = self.rows.get_mut(&log).ok_or(CoverageError::Unknown)?;
         if epoch < row.epoch {
@@ -108,34 +112,34 @@ impl Coverage {
         Ok(())
     }
 
-    /// Forgets a log that was closed and will not be let in again: deleted topics do not come back under the same log
-    /// id. Returns whether it was known and closed.
+    /// Removes a closed log that will never be reopened: a recreated topic has new log ids. Returns whether the log had
+    /// a row and was closed.
     pub fn forget(&mut self, log: LogId) -> bool {
         let closed = self.rows.get(&log).is_some_and(|row| row.closed);
         closed && self.rows.remove(&log).is_some()
     }
 
-    /// What is known of a log.
+    /// Returns a log's row.
     pub fn row(&self, log: LogId) -> Option<&CoverageRow> {
         self.rows.get(&log)
     }
 
-    /// Every log, in order of ids.
+    /// Iterates over the rows, in log id order.
     pub fn rows(&self) -> impl Iterator<Item = (LogId, &CoverageRow)> {
         self.rows.iter().map(|(log, row)| (*log, row))
     }
 
-    /// Whether the leader should propose a frame: everything that [`Coverage::apply`] would refuse already now, and
-    /// what must not get into the Raft log at all. `bytes_max` is what this partition takes in one entry.
+    /// Checks whether the leader should propose a frame. Refuses what [`Coverage::apply`] would already refuse, and
+    /// what must never enter the Raft log. `bytes_max` is the partition's size limit for one entry.
     ///
-    /// A gap is not judged here: what fills it may be proposed and not applied yet.
+    /// Gaps are not checked here, because the missing frame may be proposed but not yet applied.
     pub fn admit(&self, upstream: &Region, frame: &Frame, bytes_max: usize) -> Result<(), Refused> {
         let row = self.rows.get(&frame.log()).ok_or(Refused::ForeignOrigin)?;
         row.check_route(upstream, frame)?;
         if frame.bytes() > bytes_max {
             return Err(Refused::Oversized { bytes_max });
         }
-        match self.forbidden(frame).next() {
+        match forbidden_batches(frame, &self.here).next() {
             Some(shipped) if !planted!(ResidencyUnchecked) => {
                 Err(Refused::Residency { at: shipped.range().from })
             }
@@ -143,12 +147,12 @@ impl Coverage {
         }
     }
 
-    /// Decides about a frame and, if it is accepted, advances the row. All of it is one step: the caller writes
-    /// batches, skips and row atomically, or nothing.
+    /// Decides on a frame, and advances the row if it is accepted. The caller must write the batches, the skips and the
+    /// row atomically.
     pub fn apply(&mut self, upstream: &Region, verified: &Verified) -> Decision {
         let frame = verified.frame();
-        // Too late to refuse: it is in the Raft log. It is counted, and an operator is told.
-        let violations = self.forbidden(frame).count() as u64;
+        // The frame is already in the Raft log, so a violation cannot be refused. It is counted for the operator.
+        let violations = forbidden_batches(frame, &self.here).count() as u64;
         let Some(row) = self.rows.get_mut(&frame.log()) else {
             return Decision::Refuse(Refused::ForeignOrigin);
         };
@@ -172,14 +176,6 @@ impl Coverage {
         row.residency_violations += violations;
         row.advance(frame);
         Decision::Accept(accepted(verified, row.head))
-    }
-
-    /// Batches that must not be here.
-    fn forbidden<'a>(&'a self, frame: &'a Frame) -> impl Iterator<Item = &'a Item> {
-        frame.items().iter().filter(|item| match item {
-            Item::Batch(shipped) => !shipped.stamp.admits(&self.here),
-            Item::Skip(_) => false,
-        })
     }
 }
 

@@ -1,4 +1,4 @@
-//! One row of coverage: how much of one origin log is here, and who may bring more.
+//! One coverage row: how much of an origin log the destination has, and which region may send more.
 
 use std::fmt;
 
@@ -9,44 +9,48 @@ use super::Refused;
 use crate::frame::{Frame, Item};
 use crate::route::RouteEpoch;
 
-/// What a destination knows of one origin log.
+/// A destination's state for one origin log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoverageRow {
-    /// The region whose log it is.
+    /// The region that owns the log.
     pub origin: Region,
-    /// Everything below was stored here or explicitly skipped.
+    /// Every offset below this one was stored here or explicitly skipped.
     pub watermark: Offset,
     /// The origin's head at the watermark.
     pub head: Head,
-    /// Who may ship.
+    /// The region that may send the log.
     pub upstream: Region,
-    /// Since which route.
+    /// The current route epoch.
     pub epoch: RouteEpoch,
-    /// Offsets that were taken without comparing histories, because a region on the way no longer knew its head.
+    /// The number of offsets accepted without comparing histories, because a sender no longer had the head.
     pub unverified: u64,
-    /// Batches that are here against their residency: always 0, unless a leader did not ask.
+    /// The number of batches stored in violation of residency. Always 0, unless a leader skipped the admission check.
     pub residency_violations: u64,
-    /// Set once histories differed. Nothing is accepted until an operator has decided.
+    /// Set when the histories diverged. No frame is accepted until an operator intervenes.
     pub halted: Option<Divergence>,
-    /// Nothing is accepted any more: its topic was deleted, or it is not let in any longer. What is known stays known,
-    /// so that a log that is let in again goes on where it was.
+    /// Whether the log accepts no more frames, because its topic was deleted or it is no longer permitted. The row is
+    /// kept, so that a reopened log resumes at its watermark.
     pub closed: bool,
 }
 
-/// Two histories of one log.
+/// Evidence of two different histories of one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Divergence {
-    /// At this offset they differ, or below it.
+    /// The histories differ at or below this offset.
     pub at: Offset,
-    /// The destination's head there.
+    /// The destination's head at `at`.
     pub ours: Head,
-    /// The sender's.
+    /// The sender's head at `at`.
     pub theirs: Head,
 }
 
 impl fmt::Display for Divergence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "at offset {} this side has {:?}, the other {:?}", self.at, self.ours, self.theirs)
+        write!(
+            f,
+            "at offset {} the local head is {:?} and the remote head is {:?}",
+            self.at, self.ours, self.theirs
+        )
     }
 }
 
@@ -65,7 +69,7 @@ impl CoverageRow {
         }
     }
 
-    /// Whether a frame comes from where it should, into a row that takes any.
+    /// Checks that the row is open and not halted, and that the frame has the current upstream and epoch.
     pub(super) fn check_route(&self, upstream: &Region, frame: &Frame) -> Result<(), Refused> {
         if self.closed && !planted!(ClosedIsOpen) {
             return Err(Refused::ForeignOrigin);

@@ -1,4 +1,4 @@
-//! Reading a frame that another region sent. Whatever the bytes, it ends with a frame or a reason.
+//! Decodes frames from other regions, returning a frame or an error for any input.
 
 use bytes::Bytes;
 use meridian_model::batch::{Batch, BatchError};
@@ -9,28 +9,28 @@ use super::{Frame, FrameError, Item, Shipped, Skip, SkipReason};
 use crate::route::RouteEpoch;
 use crate::wire::{OutOfBytes, Reader};
 
-/// Why bytes are no frame.
+/// The reason why a frame could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Newer than this build.
-    #[error("frame version {0} is not known to this build")]
+    /// The version is not supported by this build.
+    #[error("frame version {0} is not supported by this build")]
     Version(u8),
-    /// More bytes than a frame may have.
-    #[error("a frame of {0} bytes is over its limit")]
+    /// The size in bytes exceeds the frame limit.
+    #[error("the frame has {0} bytes, which exceeds the frame size limit")]
     Bytes(usize),
-    /// Cut short, with something left over, or with a value that no build writes.
-    #[error("the bytes are not those of a frame")]
+    /// The input is truncated, has trailing bytes or contains an invalid value.
+    #[error("the frame is malformed")]
     Malformed,
-    /// The offsets of the items do not add up to what the frame says.
-    #[error("the items do not end at {to}, where the frame does")]
+    /// The items do not end at the frame's declared end offset.
+    #[error("the frame's items do not end at its end offset {to}")]
     End {
-        /// By the frame.
+        /// The declared end offset.
         to: Offset,
     },
-    /// A batch in it is none.
+    /// A batch is malformed.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// The items make no frame.
+    /// The items do not form a valid frame.
     #[error(transparent)]
     Frame(#[from] FrameError),
 }
@@ -41,46 +41,46 @@ impl From<OutOfBytes> for DecodeError {
     }
 }
 
-/// Where the bytes of batches come from.
+/// A source of batch bytes.
 trait Batches {
-    /// The next batch, of so many bytes.
+    /// Returns the next batch, which has `length` bytes.
     fn next(&mut self, reader: &mut Reader<'_>, length: usize) -> Result<Bytes, OutOfBytes>;
 }
 
-/// In their items.
-struct Within<'a>(&'a Bytes);
+/// Batches stored inside their items.
+struct Inline<'a>(&'a Bytes);
 
-impl Batches for Within<'_> {
+impl Batches for Inline<'_> {
     fn next(&mut self, reader: &mut Reader<'_>, length: usize) -> Result<Bytes, OutOfBytes> {
         Ok(self.0.slice_ref(reader.bytes(length)?))
     }
 }
 
-/// Behind the account, one after another.
-struct Behind(Bytes);
+/// Batches concatenated after the frame's metadata.
+struct Trailing(Bytes);
 
-impl Batches for Behind {
+impl Batches for Trailing {
     fn next(&mut self, _: &mut Reader<'_>, length: usize) -> Result<Bytes, OutOfBytes> {
         if length > self.0.len() { Err(OutOfBytes) } else { Ok(self.0.split_to(length)) }
     }
 }
 
 impl Frame {
-    /// Reads a frame; the whole buffer must be one. Batches share its memory. Checks structure, bounds and the
-    /// headers of batches, not what they hash to: see [`Frame::verify`].
+    /// Decodes a frame that fills the whole buffer. The batches share the buffer's memory. Checks the structure, the
+    /// limits and the batch headers, but not the hashes: see [`Frame::verify`].
     pub fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
         if bytes.len() > limits::GEO_FRAME_BYTES_MAX {
             return Err(DecodeError::Bytes(bytes.len()));
         }
-        read(bytes, &mut Within(bytes))
+        read(bytes, &mut Inline(bytes))
     }
 
-    /// Reads what [`Frame::encode_account`] wrote, and the batches, which lie one after another and share memory with
-    /// the frame. Both must be used up.
+    /// Decodes the output of [`Frame::encode_account`] together with the concatenated batches, whose memory the frame
+    /// shares. Both inputs must be consumed completely.
     pub fn decode_account(account: &[u8], batches: Bytes) -> Result<Self, DecodeError> {
-        let mut behind = Behind(batches);
-        let frame = read(account, &mut behind)?;
-        if behind.0.is_empty() { Ok(frame) } else { Err(DecodeError::Malformed) }
+        let mut trailing = Trailing(batches);
+        let frame = read(account, &mut trailing)?;
+        if trailing.0.is_empty() { Ok(frame) } else { Err(DecodeError::Malformed) }
     }
 }
 
@@ -99,7 +99,7 @@ fn read(bytes: &[u8], batches: &mut impl Batches) -> Result<Frame, DecodeError> 
         (false, _) => return Err(DecodeError::Malformed),
     };
     let count = reader.u32()? as usize;
-    // A count cannot make us reserve much more than what was sent.
+    // Bound the allocation by the size of the input.
     if count > limits::GEO_FRAME_ITEMS_MAX || count > reader.left() / SKIP_BYTES {
         return Err(DecodeError::Malformed);
     }
@@ -107,7 +107,7 @@ fn read(bytes: &[u8], batches: &mut impl Batches) -> Result<Frame, DecodeError> 
     for _ in 0..count {
         let item = read_item(&mut reader, batches, at)?;
         at = item.range().to;
-        // Before the next one is added to it: sums stay far from the end of the numbers.
+        // Checked after each item, so that the sum of the counts cannot overflow.
         if at > to {
             return Err(DecodeError::End { to });
         }
@@ -118,7 +118,7 @@ fn read(bytes: &[u8], batches: &mut impl Batches) -> Result<Frame, DecodeError> 
         return Err(DecodeError::End { to });
     }
     let frame = Frame::new(log, epoch, from, before, items)?;
-    // One spelling: a reason that a version does not know is none of it, and no version says what a lower one can.
+    // The encoding is canonical: the version must be exactly the lowest one that can represent the frame.
     if frame.version() == version { Ok(frame) } else { Err(DecodeError::Malformed) }
 }
 

@@ -1,17 +1,18 @@
-//! The bytes of a frame, little-endian. Offsets of items follow from their counts and are not written.
+//! The little-endian encoding of a frame.
 //!
-//! A frame is of the lowest version that can say it: version 2 brought skips of what came from another region.
-//! Its account is the same bytes without those of the batches, as an entry of a log holds it in front of them.
+//! Item offsets follow from the counts and are not written. A frame uses the lowest version that can represent it;
+//! version 2 added skips of batches that came from another region. A frame's *account* is its encoding without the
+//! batch bytes, which a Raft entry stores in front of the batches.
 
 use super::{Frame, Item, Shipped, Skip};
 
-/// The highest version this build writes, and reads.
+/// The highest version that this build reads and writes.
 pub(super) const VERSION_MAX: u8 = 2;
-/// Version, log, epoch, from, to, whether a head follows, head, items.
+/// Version, log, epoch, from, to, whether the head is present, head, item count.
 pub(crate) const PREFIX_BYTES: usize = 1 + 16 + 8 + 8 + 8 + 1 + 32 + 4;
 pub(super) const TAG_BATCH: u8 = 1;
 pub(super) const TAG_SKIP: u8 = 2;
-/// Tag, reason, whether verified, count, head: the least that an item has.
+/// Tag, reason, verified flag, count, head. No item is smaller.
 pub(super) const SKIP_BYTES: usize = 1 + 1 + 1 + 8 + 32;
 
 pub(super) fn item_bytes(item: &Item) -> usize {
@@ -29,18 +30,18 @@ pub(super) fn frame_bytes(frame: &Frame) -> usize {
 }
 
 impl Frame {
-    /// Appends the frame's bytes.
+    /// Appends the encoded frame to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.reserve(self.bytes());
         self.write(out, true);
     }
 
-    /// Appends the frame's bytes without those of its batches: everything that it says about offsets.
+    /// Appends the frame's account to `out`: its encoding without the batch bytes.
     pub fn encode_account(&self, out: &mut Vec<u8>) {
         self.write(out, false);
     }
 
-    /// The lowest version that can say this.
+    /// Returns the lowest version that can represent this frame.
     pub(super) fn version(&self) -> u8 {
         let since = |item: &Item| match item {
             Item::Batch(_) => 1,

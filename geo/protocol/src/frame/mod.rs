@@ -1,8 +1,8 @@
-//! A frame: what one region ships to another of one origin log, every offset of `[from, to)` accounted for.
+//! Frames, each of which carries the offset range `[from, to)` of one origin log to another region.
 //!
-//! Batches travel verbatim. An offset that does not travel is in a skip, with the reason. Each item says what the
-//! origin's chain hashes to after it, so that the receiver can tell that both have the same history. A frame is
-//! applied whole or not at all.
+//! Batches are sent verbatim. Every offset that is not sent is covered by a skip with a reason. Each item includes the
+//! origin's chain head after it, so that the receiver can check that both have the same history. A frame is applied
+//! atomically.
 
 mod decode;
 mod encode;
@@ -18,32 +18,32 @@ pub(crate) use self::encode::PREFIX_BYTES;
 pub use self::skip::{Skip, SkipReason};
 use crate::route::RouteEpoch;
 
-/// A batch on its way.
+/// A batch in a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shipped {
     /// The origin's offset of its first message.
     pub base: Offset,
     /// When the origin appended it, by the origin's clock.
     pub appended_at: UnixMs,
-    /// What the origin stamped on it.
+    /// The region sets that the origin recorded for it.
     pub stamp: Stamp,
-    /// Verbatim.
+    /// The batch, verbatim.
     pub batch: Batch,
     /// The origin's head after it.
     pub after: Head,
 }
 
-/// What a frame says of some offsets.
+/// One range of offsets in a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
-    /// They travel.
+    /// Offsets that are sent.
     Batch(Shipped),
-    /// They do not.
+    /// Offsets that are not sent.
     Skip(Skip),
 }
 
 impl Item {
-    /// The origin's offsets that it accounts for.
+    /// Returns the origin offsets that the item covers.
     pub fn range(&self) -> OffsetRange {
         match self {
             Item::Batch(shipped) => {
@@ -54,7 +54,7 @@ impl Item {
         }
     }
 
-    /// The origin's head after it.
+    /// Returns the origin's head after the item.
     pub fn after(&self) -> Head {
         match self {
             Item::Batch(shipped) => shipped.after,
@@ -62,13 +62,13 @@ impl Item {
         }
     }
 
-    /// Encoded bytes.
+    /// Returns the encoded size in bytes.
     pub fn bytes(&self) -> usize {
         encode::item_bytes(self)
     }
 }
 
-/// Consecutive offsets of one origin log, whose structure was checked.
+/// Consecutive offsets of one origin log. The structure has been validated, but not the hashes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     log: LogId,
@@ -79,8 +79,8 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// A frame of items that follow each other without gaps. `before` is the origin's head at `from`; a sender that
-    /// no longer knows it may leave it out where the frame begins with a skip that says so.
+    /// Creates a frame from contiguous items. `before` is the origin's head at `from`. A sender that no longer has it
+    /// may pass `None` if the first item is an unverified skip.
     pub fn new(
         log: LogId,
         epoch: RouteEpoch,
@@ -113,7 +113,7 @@ impl Frame {
         Ok(frame)
     }
 
-    /// Whose offsets these are.
+    /// Returns the origin log.
     pub fn log(&self) -> LogId {
         self.log
     }
@@ -123,17 +123,17 @@ impl Frame {
         self.epoch
     }
 
-    /// The first offset that it accounts for.
+    /// Returns the first offset (inclusive).
     pub fn from(&self) -> Offset {
         self.from
     }
 
-    /// The offset after the last.
+    /// Returns the end offset (exclusive).
     pub fn to(&self) -> Offset {
         self.items.last().map_or(self.from, |item| item.range().to)
     }
 
-    /// The origin's head at [`Frame::from`], where the sender knows it.
+    /// The origin's head at [`Frame::from`], if the sender knows it.
     pub fn before(&self) -> Option<Head> {
         self.before
     }
@@ -143,18 +143,18 @@ impl Frame {
         self.items.last().map(Item::after)
     }
 
-    /// In order, without gaps, at least one.
+    /// Returns the items, which are ordered and contiguous. There is at least one.
     pub fn items(&self) -> &[Item] {
         &self.items
     }
 
-    /// Encoded bytes.
+    /// Returns the encoded size in bytes.
     pub fn bytes(&self) -> usize {
         encode::frame_bytes(self)
     }
 
-    /// Hashes every batch and compares with the heads that the frame gives. Costs as much as reading the bytes
-    /// twice, so it is done once, before the frame is proposed.
+    /// Hashes every batch and checks the frame's heads. This takes two passes over the bytes, so it is done once,
+    /// before the frame is proposed.
     pub fn verify(self) -> Result<Verified, FrameError> {
         let mut leaves = Vec::with_capacity(self.items.len());
         for item in &self.items {
@@ -173,7 +173,7 @@ impl Frame {
     }
 }
 
-/// A frame whose batches hash to the heads it gives.
+/// A frame whose batches match its chain heads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
     frame: Frame,
@@ -181,14 +181,13 @@ pub struct Verified {
 }
 
 impl Verified {
-    /// A frame whose batches somebody hashed before, to these leaves: as many as it has batches. `None` where there
-    /// are more or fewer.
+    /// Wraps a frame whose batches were hashed earlier. Returns `None` unless there is one leaf per batch.
     pub fn trust(frame: Frame, leaves: Vec<Leaf>) -> Option<Self> {
         let batches = frame.items.iter().filter(|item| matches!(item, Item::Batch(_))).count();
         (batches == leaves.len()).then_some(Self { frame, leaves })
     }
 
-    /// Whether the heads that the frame gives follow from the leaves. Cheap: no batch is hashed.
+    /// Checks that the frame's heads follow from the leaves. This is cheap, because no batch is hashed.
     pub fn check_heads(&self) -> Result<(), FrameError> {
         let (mut head, mut leaves) = (self.frame.before, self.leaves.iter());
         for item in &self.frame.items {
@@ -214,37 +213,36 @@ impl Verified {
     }
 }
 
-/// Why items make no frame, or a frame is not what it says. Nothing of it is stored, and sending the same again does
-/// not help.
+/// The reason why a frame is invalid. No part of it is stored, and resending it does not help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Nothing in it.
-    #[error("a frame without items")]
+    /// The frame has no items.
+    #[error("the frame has no items")]
     Empty,
-    /// An item does not begin where the one before it ends.
-    #[error("the item at {at} does not follow the one before it")]
+    /// An item is empty, or does not begin where the previous one ends.
+    #[error("the frame's items are not contiguous at offset {at}")]
     NotContiguous {
-        /// Where it should begin.
+        /// The expected first offset.
         at: Offset,
     },
-    /// It does not say on which history it stands, and does not begin with a skip that says so.
-    #[error("a frame must give the head before it, or begin with an unverified skip")]
+    /// The frame has no preceding head, and does not begin with an unverified skip.
+    #[error("a frame must include the preceding chain head, or begin with an unverified skip")]
     HeadMissing,
     /// A bound of [`limits`] is exceeded.
-    #[error("a frame of {bytes} bytes and {items} items, or a region set in it, is over its limit")]
+    #[error("a frame of {bytes} bytes and {items} items, or a region set in it, exceeds a limit")]
     Oversized {
-        /// Encoded.
+        /// The encoded size in bytes.
         bytes: usize,
-        /// Items.
+        /// The number of items.
         items: usize,
     },
     /// The bytes of a batch do not hash to the head given after it.
-    #[error("the batch at {at} is not what its sender's chain says")]
+    #[error("the batch at offset {at} does not match the sender's hash chain")]
     Chain {
-        /// Its first offset.
+        /// The batch's first offset.
         at: Offset,
     },
-    /// A batch is damaged, and was when its origin stored it.
+    /// A batch is corrupt, and already was when the origin stored it.
     #[error(transparent)]
     Batch(#[from] BatchError),
 }

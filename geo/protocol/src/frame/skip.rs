@@ -1,22 +1,22 @@
-//! Offsets that do not travel, and why. A skip is final.
+//! Skips, which permanently record offsets that are not sent to a destination, and the reason.
 
 use meridian_model::{Head, OffsetRange};
 
-/// Why messages are not stored at a destination. Published: it is what an operator and a reader are told.
+/// The reason why messages are not stored at a destination. Operators and readers see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SkipReason {
     /// Their region set does not name the destination.
     Narrowed,
-    /// Their residency forbids the destination.
+    /// Their residency rule excludes the destination.
     Residency,
-    /// Retention removed them before they were shipped: a loss, and the only reason that is one.
+    /// Retention removed them before they were sent. This is the only reason that means data loss.
     Trimmed,
-    /// They may not be delivered any more.
+    /// They have expired.
     Expired,
-    /// They are older than the link, or belong to the log that this one was restored from.
+    /// They predate the link, or belong to the log that this one was restored from.
     BeforeLink,
-    /// They came from another region: they are in the log that ships, and are no part of what it ships as its own.
-    /// Their own log brings them.
+    /// They were replicated from another region. They occupy offsets in this log, but are sent only as part of their
+    /// own origin log.
     Elsewhere,
 }
 
@@ -31,7 +31,7 @@ impl SkipReason {
         SkipReason::Elsewhere,
     ];
 
-    /// As on the wire and on disk.
+    /// Returns the code used on the wire and on disk.
     pub fn to_wire(self) -> u8 {
         match self {
             SkipReason::Narrowed => 1,
@@ -43,27 +43,27 @@ impl SkipReason {
         }
     }
 
-    /// The frame version that brought it.
+    /// Returns the frame version that introduced the reason.
     pub(crate) fn since(self) -> u8 {
         if self == SkipReason::Elsewhere { 2 } else { 1 }
     }
 
-    /// `None` for what no build has written.
+    /// Decodes a reason. Returns `None` for an unknown code.
     pub fn from_wire(byte: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|reason| reason.to_wire() == byte)
     }
 }
 
-/// Offsets that are accounted for without their messages.
+/// A range of offsets that a frame covers without sending their messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Skip {
-    /// Which.
+    /// The skipped offsets.
     pub range: OffsetRange,
-    /// Why.
+    /// The reason.
     pub reason: SkipReason,
-    /// The origin's head after them. The destination takes it as it is: it has no bytes to compare.
+    /// The origin's head after the range. The destination accepts it unchecked, because it has no bytes to hash.
     pub after: Head,
-    /// Whether every region on the way knew that what follows continues what is before. `false` where a sender no
-    /// longer kept the head: behind such a skip another history may begin unseen. A relay passes it on as it came.
+    /// Whether every region on the route could check that the history continues across the skip. `false` if a sender no
+    /// longer had the head; a different history may then begin undetected. Relays forward it unchanged.
     pub verified: bool,
 }

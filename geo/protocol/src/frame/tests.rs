@@ -1,4 +1,4 @@
-//! Frames of any bytes: they decode to themselves or to an error, and never panic.
+//! Tests that frames round-trip, and that arbitrary bytes decode or fail without a panic.
 
 use bytes::Bytes;
 use meridian_model::{BatchBuilder, Codec, Message, Region, RegionSet};
@@ -64,9 +64,9 @@ fn the_bytes_of_version_1_are_pinned() {
     assert_eq!(encoded(&frame), expected);
 }
 
-/// What version 1 cannot say makes a frame of version 2, and nothing else does.
+/// A frame uses version 2 exactly when version 1 cannot represent it.
 #[test]
-fn a_skip_of_what_came_from_elsewhere_is_of_version_2() {
+fn elsewhere_skip_requires_version_2() {
     let skip = |reason| Skip {
         range: OffsetRange::new(Offset(0), Offset(3)),
         reason,
@@ -91,7 +91,7 @@ fn a_skip_of_what_came_from_elsewhere_is_of_version_2() {
 }
 
 #[test]
-fn a_frame_without_items_with_a_gap_or_without_its_head_is_none() {
+fn frame_requires_contiguous_items_and_a_head() {
     let items = frame(&[1, 2]).items().to_vec();
     let made = |from: u64, before, items| Frame::new(LOG, RouteEpoch(0), Offset(from), before, items);
     assert_eq!(made(4, None, Vec::new()), Err(FrameError::Empty));
@@ -113,7 +113,7 @@ fn a_batch_that_does_not_hash_to_its_head_is_found() {
 }
 
 #[test]
-fn offsets_that_add_up_past_the_end_of_numbers_are_refused() {
+fn offset_overflow_is_refused() {
     let mut bytes = encoded(&frame(&[0, 3, 6]));
     let huge = (u64::MAX / 5).to_le_bytes();
     // The frame's end, and the count of each skip.
@@ -176,7 +176,7 @@ proptest! {
             *first = 1 + *first % 2;
         }
         for bytes in [noise, versioned] {
-            let _ = crate::acks::Told::decode(&bytes);
+            let _ = crate::acks::AckUpdate::decode(&bytes);
             if let Ok(frame) = Frame::decode(&Bytes::from(bytes)) {
                 let _ = frame.verify();
             }

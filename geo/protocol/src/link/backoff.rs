@@ -1,6 +1,6 @@
-//! How long to wait before connecting again.
+//! Exponential backoff with jitter.
 
-/// Doubles with each failure, from `first_ms` up to `max_ms`, and is spread so that links do not return in step.
+/// A delay that doubles with each failure, from `first_ms` up to `max_ms`. Jitter keeps links from retrying at once.
 #[derive(Clone, Debug)]
 pub struct Backoff {
     first_ms: u64,
@@ -9,12 +9,12 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Waits between half of `first_ms` and `max_ms`.
+    /// Creates a backoff whose delays range from half of `first_ms` to `max_ms`.
     pub fn new(first_ms: u64, max_ms: u64) -> Self {
         Self { first_ms: first_ms.max(1), max_ms: max_ms.max(first_ms).max(1), failures: 0 }
     }
 
-    /// The next wait, in milliseconds. `jitter` in `0.0..1.0` chooses between half of it and all of it.
+    /// Returns the next delay in milliseconds. `jitter` in `0.0..1.0` scales it from half to full length.
     pub fn next_ms(&mut self, jitter: f64) -> u64 {
         let doubled = self.first_ms.saturating_mul(1 << self.failures.min(20));
         let wait = doubled.min(self.max_ms);
@@ -23,7 +23,7 @@ impl Backoff {
         half.saturating_add(((wait - half) as f64 * jitter.clamp(0.0, 1.0)) as u64)
     }
 
-    /// It worked: begin at the first wait again.
+    /// Returns to the initial delay, after a success.
     pub fn reset(&mut self) {
         self.failures = 0;
     }

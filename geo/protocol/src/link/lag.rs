@@ -1,63 +1,63 @@
-//! How far a destination is behind an origin: in messages, in bytes, and in seconds of the origin's own clock.
+//! Measures replication lag in messages, in bytes and in time on the origin's clock.
 //!
-//! Clocks of two regions are never subtracted. The origin's heartbeats say "at this time by my clock my log ended
-//! here"; the lag is the time between the last of them that is covered and the newest one. So it is exact to one
-//! heartbeat, and an idle origin does not look late when it begins again.
+//! The clocks of two regions are never subtracted. Each heartbeat gives the log's end offset at a time on the origin's
+//! clock. The lag is the time between the last heartbeat that the watermark covers and the newest one. So it is
+//! accurate to one heartbeat interval, and an origin that resumes after an idle period does not appear to lag.
 
 use std::collections::VecDeque;
 
 use meridian_model::{Offset, UnixMs, limits};
 
-/// What an origin says of its log, now and then.
+/// An origin's periodic report of a log's end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// By the origin's clock.
+    /// The time on the origin's clock.
     pub at: UnixMs,
-    /// The committed end.
+    /// The committed end offset (exclusive).
     pub end: Offset,
-    /// Bytes of all batches below the end, since the log began.
+    /// The total bytes of all batches below `end`, since the log began.
     pub bytes: u64,
 }
 
-/// How far behind, as of the newest heartbeat.
+/// The replication lag as of the newest heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lag {
     /// Offsets that are neither stored nor skipped.
     pub messages: u64,
-    /// Their bytes, to within what one heartbeat covers.
+    /// Their size in bytes, accurate to one heartbeat interval.
     pub bytes: u64,
-    /// Milliseconds by the origin's clock, an upper bound. What happened since the newest heartbeat is not in it:
-    /// see [`LagMeter::silent_ms`].
+    /// An upper bound in milliseconds on the origin's clock. It excludes the time since the newest heartbeat: see
+    /// [`LagMeter::silent_ms`].
     pub ms: u64,
 }
 
-/// Heartbeats of one origin log, and the watermark here.
+/// Computes one origin log's lag from its heartbeats and the watermark.
 #[derive(Clone, Debug, Default)]
 pub struct LagMeter {
-    /// In order of time; the first is the last that is covered, if any is.
+    /// In time order. The first is the last one that the watermark covers, if any is covered.
     samples: VecDeque<Heartbeat>,
     covered: bool,
     watermark: Offset,
-    /// By the local clock.
-    heard_ms: Option<u64>,
+    /// When the last heartbeat arrived, on the local clock.
+    received_ms: Option<u64>,
 }
 
 impl LagMeter {
-    /// Nothing heard yet.
+    /// Creates a meter without heartbeats.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A heartbeat came; `now_ms` is a local monotonic clock. One that is older than the newest, or says less, came
-    /// late and is no news.
+    /// Records a heartbeat. `now_ms` is from a local monotonic clock. A heartbeat is ignored as stale if it is not
+    /// newer than the newest one, or has a lower end offset.
     pub fn heard(&mut self, now_ms: u64, beat: Heartbeat) {
         if self.samples.back().is_some_and(|newest| beat.at <= newest.at || beat.end < newest.end) {
             return;
         }
-        self.heard_ms = Some(now_ms);
+        self.received_ms = Some(now_ms);
         self.samples.push_back(beat);
         if self.samples.len() > limits::GEO_LAG_SAMPLES_MAX {
-            // Every second one goes, but neither the first nor the newest: the bound grows coarser, not wrong.
+            // Drop every second sample, but keep the first and the newest. The bound gets coarser and stays valid.
             let (mut at, last) = (0, self.samples.len() - 1);
             self.samples.retain(|_| {
                 at += 1;
@@ -67,13 +67,13 @@ impl LagMeter {
         self.settle();
     }
 
-    /// The watermark rose.
+    /// Records a watermark. Lower values than the current one are ignored.
     pub fn reached(&mut self, watermark: Offset) {
         self.watermark = self.watermark.max(watermark);
         self.settle();
     }
 
-    /// How far behind; `None` before the first heartbeat.
+    /// Returns the lag, or `None` before the first heartbeat.
     pub fn lag(&self) -> Option<Lag> {
         let (first, newest) = (self.samples.front()?, self.samples.back()?);
         if newest.end <= self.watermark {
@@ -86,17 +86,17 @@ impl LagMeter {
         })
     }
 
-    /// For how long nothing was heard, in local milliseconds: what came into the log since is unknown (GEO-7).
+    /// Returns the local milliseconds since the last heartbeat. Appends during that time are unknown (GEO-7).
     pub fn silent_ms(&self, now_ms: u64) -> Option<u64> {
-        self.heard_ms.map(|at| now_ms.saturating_sub(at))
+        self.received_ms.map(|at| now_ms.saturating_sub(at))
     }
 
-    /// How many heartbeats are kept.
+    /// Returns the number of retained heartbeats.
     pub fn samples(&self) -> usize {
         self.samples.len()
     }
 
-    /// Keeps of the covered samples only the last.
+    /// Drops all covered samples except the last.
     fn settle(&mut self) {
         while self.samples.get(1).is_some_and(|second| second.end <= self.watermark) {
             self.samples.pop_front();

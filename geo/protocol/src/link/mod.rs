@@ -1,92 +1,93 @@
-//! A link: what it is doing, why it is not, and when to try again.
+//! The link state machine, which tracks health, detects stalls and schedules reconnects.
 //!
-//! A link never stands still without saying why. Whoever ships reports what happens; a watchdog names what does not.
-//! It is healthy only while a probe goes all the way, to the destination's applied state and back: RabbitMQ's
-//! federation showed "running" while its upstream was gone (#10), Pulsar's replicators hang after bursts (#25097).
+//! Every stall has a reason. The sender reports events, and a watchdog infers a reason when the expected events do not
+//! occur. A link is healthy only while probes make the round trip to the destination's applied state. In contrast,
+//! RabbitMQ's federation showed "running" while its upstream was gone (#10), and Pulsar's replicators hang after bursts
+//! (#25097).
 
 mod backoff;
 mod lag;
 mod reason;
 #[cfg(test)]
-mod stories;
+mod tests;
 
 pub use self::backoff::Backoff;
 pub use self::lag::{Heartbeat, Lag, LagMeter};
 pub use self::reason::StallReason;
 
-/// Without progress for so long, although something is on its way, a link is stalled, in milliseconds.
+/// A link is stalled after this many milliseconds without progress while a reply is outstanding.
 pub const STALL_MS: u64 = 5_000;
-/// Stalled for so long it is taken down and connected anew, in milliseconds.
+/// A link reconnects after it has been stalled for this many milliseconds.
 pub const RECONNECT_MS: u64 = 30_000;
 /// How often a probe is sent, in milliseconds.
 pub const PROBE_EVERY_MS: u64 = 1_000;
-/// Without an answer to a probe for so long, a link is not healthy, in milliseconds.
+/// A link is unhealthy after this many milliseconds without a probe reply.
 pub const PROBE_FRESH_MS: u64 = 5_000;
 
 const _: () = assert!(PROBE_EVERY_MS < PROBE_FRESH_MS && STALL_MS < RECONNECT_MS);
 
-/// What a link is doing. Published.
+/// The state of a link, as operators see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkState {
     /// Waiting to connect, or for the connection.
     Connecting,
-    /// Connected; the destination has not said yet what it has.
+    /// Connected, and waiting for the destination's watermarks.
     Syncing,
-    /// Everything that there is travels.
+    /// Replicating normally.
     Shipping,
-    /// Nothing moves, and this is why.
+    /// Not making progress, for the given reason.
     Stalled(StallReason),
-    /// Histories differ. Only an operator ends this.
+    /// The histories differ. Only an operator can end this state.
     Diverged,
-    /// An operator stopped it.
+    /// An operator paused the link.
     Paused,
 }
 
-/// What happened.
+/// An input to the link state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The stream stands.
+    /// The stream is established.
     Connected,
-    /// The stream broke, or did not come about.
+    /// The stream broke, or could not be opened.
     Lost,
-    /// The destination said what it has.
+    /// The destination reported its watermark.
     Synced,
     /// Something was sent and is not confirmed yet.
     Sent,
-    /// The destination's watermark rose; whether anything is still on its way.
+    /// The destination's watermark advanced.
     Progress {
-        /// Sent, and not confirmed.
+        /// Whether anything is still unconfirmed.
         outstanding: bool,
     },
-    /// One of both sides says why it cannot go on.
+    /// One side reported why it cannot continue.
     Blocked(StallReason),
-    /// The answer to a probe came.
+    /// A probe was answered.
     Probed {
-        /// Which.
+        /// The probe's id.
         probe: u64,
     },
-    /// Histories differ.
+    /// The histories differ.
     Diverged,
-    /// An operator stops the link.
+    /// An operator pauses the link.
     Pause,
-    /// An operator starts it, also after a divergence was resolved.
+    /// An operator resumes the link, after a pause or a resolved divergence.
     Resume,
-    /// Time passed.
+    /// The periodic tick.
     Tick,
 }
 
-/// What to do.
+/// An action for the caller to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Connect now.
     Connect,
-    /// Take the stream down.
+    /// Close the stream.
     Close,
-    /// Ask the destination anew what it has: [`crate::shipper::Event::Silence`].
+    /// Request the destination's watermarks again: [`crate::shipper::Event::Silence`].
     Resync,
     /// Send a probe, to be answered from the destination's applied state.
     Probe {
-        /// To be given back.
+        /// An id that the reply echoes.
         probe: u64,
     },
 }
@@ -98,7 +99,7 @@ pub struct Link {
     backoff: Backoff,
     /// When to connect; `None` while connected or connecting.
     connect_at: Option<u64>,
-    /// Since when something is on its way, or was asked, without an answer.
+    /// Since when a frame or a request has been unanswered.
     waiting_since: Option<u64>,
     stalled_since: Option<u64>,
     probe: u64,
@@ -107,7 +108,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// Connects with the first event.
+    /// Creates a link that connects on the first tick.
     pub fn new(now_ms: u64, backoff: Backoff) -> Self {
         Self {
             state: LinkState::Connecting,
@@ -121,18 +122,18 @@ impl Link {
         }
     }
 
-    /// What it is doing.
+    /// Returns the current state.
     pub fn state(&self) -> LinkState {
         self.state
     }
 
-    /// Whether messages travel, and a probe went all the way a short time ago.
+    /// Whether the link is replicating and a probe was answered recently.
     pub fn is_healthy(&self, now_ms: u64) -> bool {
         let fresh = self.probe_answered.is_some_and(|at| now_ms.saturating_sub(at) <= PROBE_FRESH_MS);
         self.state == LinkState::Shipping && fresh
     }
 
-    /// Takes an event. `jitter` is a random number in `0.0..1.0`, drawn by the caller.
+    /// Handles an event. `jitter` is a random number in `0.0..1.0`, drawn by the caller.
     pub fn handle(&mut self, now_ms: u64, jitter: f64, event: Event) -> Vec<Action> {
         match (self.state, event) {
             (_, Event::Pause) => self.leave(LinkState::Paused),
@@ -141,7 +142,7 @@ impl Link {
                 self.connect_at = Some(now_ms);
                 self.tick(now_ms)
             }
-            // Both end by an operator's word alone, whatever still arrives.
+            // Only an operator ends these two states, so other events are ignored.
             (LinkState::Paused | LinkState::Diverged, _) | (_, Event::Resume) => Vec::new(),
             (_, Event::Diverged) => self.leave(LinkState::Diverged),
             (_, Event::Lost) => self.lose(now_ms, jitter),
@@ -184,7 +185,7 @@ impl Link {
         Vec::new()
     }
 
-    /// The watchdog.
+    /// Runs the watchdog: detects stalls, reconnects and sends probes.
     fn watch(&mut self, now_ms: u64, jitter: f64) -> Vec<Action> {
         let mut actions = Vec::new();
         if self.stalled_since.is_some_and(|at| now_ms.saturating_sub(at) >= RECONNECT_MS) {
@@ -216,7 +217,7 @@ impl Link {
         actions
     }
 
-    /// A reason that was given is not replaced by one that was only inferred.
+    /// Enters the stalled state. An inferred reason does not replace a reported one.
     fn stall(&mut self, now_ms: u64, reason: StallReason) {
         let named = matches!(self.state, LinkState::Stalled(known) if !known.is_inferred());
         if !(named && reason.is_inferred()) {

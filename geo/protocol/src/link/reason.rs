@@ -1,35 +1,35 @@
-//! Why a link does not move. Published: an operator sees it, an alert names it.
+//! The stall reasons of a link, which appear in status output, metrics and alerts.
 
 /// The reason of a stall.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum StallReason {
-    /// The destination did not say what it has.
+    /// The destination did not answer a watermark request or the hello.
     NoAnswer,
-    /// Frames were sent, and the watermark does not rise.
+    /// Frames were sent, but the watermark does not advance.
     NoProgress,
     /// Probes are not answered from the destination's applied state.
     ProbeLost,
     /// The destination's partition has no leader.
     DestinationNoLeader,
-    /// The destination's disk is at its watermark.
+    /// The destination's disk has reached its usage watermark.
     DestinationFull,
     /// The destination's topic has no such partition yet.
     DestinationPartitionMissing,
     /// The destination does not know the topic.
     DestinationTopicMissing,
-    /// The link's own cap of bytes per second is reached.
+    /// The link's bandwidth cap is reached.
     Throttled,
-    /// The destination takes from another upstream.
+    /// The destination expects another upstream or route epoch.
     WrongRoute,
-    /// The destination does not let this log in.
+    /// The destination does not accept this log.
     ForeignOrigin,
-    /// Both sides differ about where a message may be.
+    /// The two regions disagree about the residency rule.
     Residency,
-    /// A batch is larger than the destination takes.
+    /// A batch exceeds the destination's size limit.
     Oversized,
-    /// What should be shipped cannot be read here.
+    /// The local log cannot be read.
     SourceUnreadable,
-    /// The other side's certificate was not accepted.
+    /// The handshake was rejected, for example because of a certificate or a token.
     Unauthorized,
 }
 
@@ -52,7 +52,7 @@ impl StallReason {
         StallReason::Unauthorized,
     ];
 
-    /// As in metrics and answers.
+    /// Returns the name used in metrics and API responses.
     pub fn reason(self) -> &'static str {
         match self {
             StallReason::NoAnswer => "NO_ANSWER",
@@ -72,7 +72,7 @@ impl StallReason {
         }
     }
 
-    /// Whether the watchdog concluded it, because nobody said anything better.
+    /// Whether the watchdog inferred the reason from a timeout, rather than one side reporting it.
     pub fn is_inferred(self) -> bool {
         matches!(self, StallReason::NoAnswer | StallReason::NoProgress | StallReason::ProbeLost)
     }

@@ -1,18 +1,18 @@
-//! Changing a route without losing what a new hop lacks.
+//! Changes a route without losing the messages that a new hop lacks.
 //!
-//! 1. The origin's partition applies the rule that no publish may omit the new hops, and with it, in the same command,
-//!    notes the barrier: the end of the last batch that does.
-//! 2. When the destination's watermark has reached the barrier, the destination starts the epoch: it refuses the old
+//! 1. The origin's partition starts to refuse publishes that omit the new hops. The same command records the
+//!    barrier: the end offset of the last batch that omits one.
+//! 2. When the destination's watermark reaches the barrier, the destination starts the new epoch, and refuses the old
 //!    upstream from then on.
-//! 3. Only then the rule for the old hops is lifted.
+//! 3. Only then may publishes omit the old hops.
 //!
-//! `geo/model` finds a loss for every other order.
+//! `geo/model` finds a lost message for every other order.
 
 use meridian_model::{LogId, Offset, Region};
 
 use super::RouteEpoch;
 
-/// A change on its way, for one origin log and one destination.
+/// A route change in progress, for one origin log and one destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RouteChange {
     log: LogId,
@@ -22,37 +22,37 @@ pub struct RouteChange {
     started: bool,
 }
 
-/// Why a step may not be taken yet. Trying again later helps.
+/// The reason why a step is not allowed yet. A later retry can succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// The origin has not applied the rule.
-    #[error("the origin does not refuse yet what omits the new hops")]
+    /// The origin has not applied the publish rule.
+    #[error("the origin still accepts publishes that omit the new hops")]
     NoBarrier,
-    /// What omits the new hops has not arrived.
-    #[error("the destination has everything up to {watermark}; the change waits for {barrier}")]
+    /// The batches that omit the new hops have not all arrived.
+    #[error("the destination's watermark {watermark} has not reached the barrier {barrier}")]
     BelowBarrier {
-        /// Where the destination is.
+        /// The destination's watermark.
         watermark: Offset,
-        /// Where it must be.
+        /// The offset that the watermark must reach.
         barrier: Offset,
     },
-    /// The destination still takes from the old upstream.
-    #[error("the new epoch has not started")]
+    /// The destination still accepts the old upstream.
+    #[error("the new route epoch has not started")]
     NotStarted,
 }
 
 impl RouteChange {
-    /// To an upstream, under an epoch above the present one.
+    /// Begins a change to `upstream`, under an epoch above the current one.
     pub fn new(log: LogId, upstream: Region, epoch: RouteEpoch) -> Self {
         Self { log, upstream, epoch, barrier: None, started: false }
     }
 
-    /// Whose messages.
+    /// Returns the origin log.
     pub fn log(&self) -> LogId {
         self.log
     }
 
-    /// Who ships from then on.
+    /// Returns the new upstream.
     pub fn upstream(&self) -> &Region {
         &self.upstream
     }
@@ -62,13 +62,13 @@ impl RouteChange {
         self.epoch
     }
 
-    /// The origin has applied the rule; `barrier` is the end of its last batch that omits a new hop, 0 where none
-    /// does. Told again it changes nothing: the first barrier is the one that the rule came with.
+    /// Records that the origin has applied the publish rule. `barrier` is the end of its last batch that omits a new
+    /// hop, or 0 if none does. Later calls have no effect, because the first barrier was set together with the rule.
     pub fn ruled(&mut self, barrier: Offset) {
         self.barrier.get_or_insert(barrier);
     }
 
-    /// Whether the destination may start the epoch, and that it does.
+    /// Starts the new epoch, if the destination's watermark has reached the barrier.
     pub fn start(&mut self, watermark: Offset) -> Result<(), ChangeError> {
         let barrier = self.barrier.ok_or(ChangeError::NoBarrier)?;
         if watermark < barrier && !planted!(BarrierIgnored) {
@@ -78,7 +78,7 @@ impl RouteChange {
         Ok(())
     }
 
-    /// Whether the rule for the hops of the old route may be lifted.
+    /// Checks whether publishes may omit the hops of the old route.
     pub fn may_relax(&self) -> Result<(), ChangeError> {
         if self.started { Ok(()) } else { Err(ChangeError::NotStarted) }
     }

@@ -1,21 +1,22 @@
-//! Routes: over which regions the messages of an origin reach a destination (section 6 of the design).
+//! Route tables, which define the path of an origin's messages to each destination.
 //!
-//! For each (origin, destination) there is exactly one upstream, the region that ships to the destination. The origin
-//! is part of every message and a destination asks nobody else, so nothing loops and nothing arrives on two ways.
+//! Each (origin, destination) pair has exactly one upstream: the region that sends to the destination. Every message
+//! carries its origin and a destination accepts no other upstream, so no message loops or arrives by two paths.
 
 mod change;
 mod shape;
 #[cfg(test)]
 mod tests;
 
-use meridian_model::{Region, RegionSet};
+use meridian_model::Region;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 pub use self::change::{ChangeError, RouteChange};
 use serde::{Deserialize, Serialize};
 
-/// Which version of the route of one (origin, destination). Counts up; ingress takes the present one only.
+/// The version of the route of one (origin, destination) pair. It only grows, and a receiver accepts only the current
+/// one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RouteEpoch(pub u64);
@@ -26,68 +27,58 @@ impl fmt::Display for RouteEpoch {
     }
 }
 
-/// One line of a table of routes.
+/// One row of a route table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leg {
-    /// Whose messages.
+    /// The region where the messages are published.
     pub origin: Region,
-    /// To whom.
+    /// The region that receives them.
     pub destination: Region,
-    /// Who ships to the destination: the origin itself, or a region that gets these messages too.
+    /// The region that sends them to the destination: the origin, or a relay that also receives them.
     pub upstream: Region,
 }
 
-/// A table of routes in which every message arrives and none goes round. Made only by [`Routes::new`].
+/// A validated route table, without loops or unreachable destinations. Built by [`Routes::new`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routes {
     /// The upstream by (origin, destination).
     upstreams: BTreeMap<(Region, Region), Region>,
 }
 
-/// Why a table is refused.
+/// The reason why a route table is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RouteError {
-    /// Two upstreams for one destination: its messages would race each other.
-    #[error("{destination} has two upstreams for the messages of {origin}")]
+    /// A destination has two upstreams for one origin, whose frames would race.
+    #[error("region {destination} has two upstreams for messages from {origin}")]
     TwoUpstreams {
-        /// Whose messages.
+        /// The origin region.
         origin: Region,
-        /// To whom.
+        /// The destination region.
         destination: Region,
     },
-    /// A region ships to itself, or an origin is sent its own messages.
-    #[error("{0} is at both ends of a leg")]
+    /// A region would send to itself, or an origin would receive its own messages.
+    #[error("a route leads from region {0} to itself")]
     ToItself(Region),
-    /// The upstream does not get these messages.
-    #[error("{upstream} should ship the messages of {origin}, but gets none")]
+    /// An upstream does not receive the messages that it should relay.
+    #[error("region {upstream} must relay messages from {origin}, but has no route that receives them")]
     Broken {
-        /// Whose messages.
+        /// The origin region.
         origin: Region,
-        /// Who lacks them.
+        /// The upstream that lacks the messages.
         upstream: Region,
     },
-    /// Going up from the destination never reaches the origin.
-    #[error("the messages of {origin} for {destination} would come from {destination} itself")]
+    /// Following the upstreams from the destination never reaches the origin.
+    #[error("the route from {origin} to {destination} contains a loop")]
     Loop {
-        /// Whose messages.
+        /// The origin region.
         origin: Region,
-        /// To whom.
+        /// A destination on the loop.
         destination: Region,
     },
-}
-
-/// A region set that cannot be served: a batch for the destination would have to pass a region it must not enter.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("messages for {destination} pass {hop}, which the region set omits")]
-pub struct OmitsHop {
-    /// For whom.
-    pub destination: Region,
-    /// Which region is missing in the set.
-    pub hop: Region,
 }
 
 impl Routes {
-    /// Checks a table.
+    /// Validates a route table.
     pub fn new(legs: impl IntoIterator<Item = Leg>) -> Result<Self, RouteError> {
         let mut upstreams = BTreeMap::new();
         for Leg { origin, destination, upstream } in legs {
@@ -117,7 +108,7 @@ impl Routes {
         Ok(())
     }
 
-    /// Its lines, in order of origin and destination.
+    /// Iterates over the rows, ordered by origin and destination.
     pub fn legs(&self) -> impl Iterator<Item = Leg> {
         self.upstreams.iter().map(|((origin, destination), upstream)| Leg {
             origin: origin.clone(),
@@ -126,12 +117,12 @@ impl Routes {
         })
     }
 
-    /// Who ships the messages of an origin to a destination. `None`: they do not go there.
+    /// Returns the region that sends `origin`'s messages to `destination`, or `None` if there is no such route.
     pub fn upstream(&self, origin: &Region, destination: &Region) -> Option<&Region> {
         self.upstreams.get(&(origin.clone(), destination.clone()))
     }
 
-    /// To whom a region ships the messages of an origin.
+    /// Iterates over the regions to which `from` sends `origin`'s messages.
     pub fn downstreams<'a>(
         &'a self,
         origin: &'a Region,
@@ -141,21 +132,14 @@ impl Routes {
         legs.map(|((_, destination), _)| destination)
     }
 
+    /// Iterates over the regions that receive `origin`'s messages, in name order.
+    pub(crate) fn destinations<'a>(&'a self, origin: &'a Region) -> impl Iterator<Item = &'a Region> {
+        self.upstreams.keys().filter(move |(o, _)| o == origin).map(|(_, destination)| destination)
+    }
+
     /// The regions between an origin and a destination, nearest to the destination first.
     pub fn hops<'a>(&'a self, origin: &'a Region, destination: &'a Region) -> Vec<&'a Region> {
         let ups = std::iter::successors(self.upstream(origin, destination), |at| self.upstream(origin, at));
         ups.take_while(|at| *at != origin).collect()
-    }
-
-    /// Whether a region set can be served from an origin: it names every hop to every region that it names. Asked
-    /// at publish; a batch that fails is refused there and stored nowhere.
-    pub fn check_set(&self, origin: &Region, set: &RegionSet) -> Result<(), OmitsHop> {
-        let destinations = self.upstreams.keys().filter(|(o, d)| o == origin && set.contains(d));
-        for (_, destination) in destinations {
-            if let Some(hop) = self.hops(origin, destination).into_iter().find(|hop| !set.contains(hop)) {
-                return Err(OmitsHop { destination: destination.clone(), hop: hop.clone() });
-            }
-        }
-        Ok(())
     }
 }

@@ -1,22 +1,22 @@
-//! The usual shapes of routes, as tables.
+//! Route tables for the common topologies.
 
 use super::{Leg, RouteError, Routes};
 use meridian_model::Region;
 
 impl Routes {
-    /// Every region ships to every other one.
+    /// Every region sends directly to every other one.
     pub fn full_mesh(regions: &[Region]) -> Result<Self, RouteError> {
         Self::new(pairs(regions).map(|(origin, destination)| leg(origin, destination, origin)))
     }
 
-    /// Everything passes the centre.
+    /// All messages pass through the centre.
     pub fn star(centre: &Region, around: &[Region]) -> Result<Self, RouteError> {
         let out = around.iter().flat_map(|one| [leg(centre, one, centre), leg(one, centre, one)]);
         let across = pairs(around).map(|(origin, destination)| leg(origin, destination, centre));
         Self::new(out.chain(across))
     }
 
-    /// Each region ships to its neighbours, in both directions.
+    /// Each region sends to its neighbours, in both directions.
     pub fn chain(regions: &[Region]) -> Result<Self, RouteError> {
         let at = |region: &Region| regions.iter().position(|other| other == region).unwrap_or_default();
         Self::new(pairs(regions).map(|(origin, destination)| {
@@ -26,7 +26,7 @@ impl Routes {
         }))
     }
 
-    /// Many regions ship to one, which ships to none.
+    /// Several regions send to one, which sends to none.
     pub fn aggregation(sources: &[Region], sink: &Region) -> Result<Self, RouteError> {
         Self::new(sources.iter().map(|source| leg(source, sink, source)))
     }

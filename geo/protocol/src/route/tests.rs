@@ -1,8 +1,9 @@
-//! Stories of routes: shapes, loops, and sets that omit a hop.
+//! Tests of route tables: topologies, loops, and region sets that omit a hop.
 
-use meridian_model::{LogId, Offset};
+use meridian_model::{LogId, Offset, RegionSet};
 
 use super::*;
+use crate::OmitsHop;
 
 fn region(name: &str) -> Region {
     Region::parse(name).expect("a name")

@@ -1,4 +1,4 @@
-//! What a shipper is told, and what it asks for.
+//! The shipper's events and actions.
 
 use meridian_model::{Head, Offset};
 
@@ -7,106 +7,106 @@ use crate::coverage::{Divergence, Refused};
 use crate::frame::{Frame, FrameError};
 use crate::route::RouteEpoch;
 
-/// What happened.
+/// An input to the shipper.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// There is a stream to the destination.
     Connected,
-    /// There is none any more.
+    /// The stream has closed.
     Disconnected,
-    /// The committed end of the log here, confirmed by a quorum: without that, a leader that has not caught up
-    /// would take a destination that has for one with another history.
+    /// The log's local committed end, confirmed by a quorum. Without the confirmation, a leader that has not caught up
+    /// would mistake a destination that is ahead of it for a divergence.
     End(Offset),
-    /// The destination answers what it has, or reports that it has more.
+    /// The destination's reply to a watermark request or to a frame.
     Watermark {
-        /// The session that asked, or whose frame arrived.
+        /// The session of the request or frame.
         session: u64,
-        /// Up to where it has everything.
+        /// The destination's watermark (exclusive).
         watermark: Offset,
-        /// The head there.
+        /// The chain head at the watermark.
         head: Head,
     },
     /// The destination refused a frame.
     Refused {
         /// The frame's session.
         session: u64,
-        /// Why.
+        /// The reason.
         why: Refused,
     },
-    /// Nothing was heard for too long although something is on its way: the watchdog says so.
+    /// The watchdog reports that a reply is overdue.
     Silence,
-    /// What was read.
+    /// A read finished.
     Read(Reading),
-    /// The route epoch in force, and whether it leads from here to the destination.
+    /// The current route.
     Route {
-        /// The epoch.
+        /// The route epoch.
         epoch: RouteEpoch,
         /// Whether this region is the upstream.
         ours: bool,
     },
 }
 
-/// What to do.
+/// An action for the caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Ask the destination for its watermark of the log.
     Ask {
-        /// To be given back with the answer.
+        /// The session, which the reply must echo.
         session: u64,
     },
     /// Read pieces and answer with [`Event::Read`].
     Read {
-        /// To be given back.
+        /// The session, which the result must echo.
         session: u64,
-        /// From where.
+        /// The first offset to read.
         from: Offset,
-        /// About so many bytes, but at least one piece.
+        /// The approximate number of bytes to read. At least one piece is read.
         bytes: usize,
     },
     /// Send a frame.
     Send {
-        /// To be given back with the reply.
+        /// The session, which the reply must echo.
         session: u64,
         /// The frame.
         frame: Frame,
     },
-    /// Stop, and say why.
+    /// The shipper has stopped, for the given reason.
     Stop(Stopped),
 }
 
-/// Why a shipper stopped by itself.
+/// The reason why a shipper stopped itself.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Stopped {
     /// The histories differ: an operator must decide.
-    #[error("diverged: {0}")]
+    #[error("the log's histories have diverged: {0}")]
     Diverged(Divergence),
-    /// The destination has offsets that this log never gave: the log was rolled back.
-    #[error("the destination has everything up to {watermark}, this log ends at {end}")]
+    /// The destination has offsets beyond the end of this log, so the log was rolled back.
+    #[error("the destination's watermark {watermark} is beyond the local log's end {end}")]
     Ahead {
-        /// The destination's.
+        /// The destination's watermark.
         watermark: Offset,
-        /// Ours.
+        /// The local end offset.
         end: Offset,
     },
-    /// The route leads elsewhere. A [`Event::Route`] that leads here again starts it.
-    #[error("the route does not lead from here")]
+    /// This region is not the upstream. An [`Event::Route`] that makes it the upstream restarts the shipper.
+    #[error("this region is not the destination's upstream under its current route")]
     NotUpstream,
-    /// The destination does not take this log: deleted there, or never let in.
-    #[error("the destination does not take this log")]
+    /// The destination does not accept this log: it was deleted there, or never opened.
+    #[error("the destination does not accept this origin log")]
     Foreign,
-    /// The destination says that a batch must not be there, although the exit let it pass: policies differ.
-    #[error("the destination refuses the batch at {at} for its residency")]
+    /// The destination refused a batch that the sender's filter passed, so their residency rules differ.
+    #[error("the destination's residency rule refuses the batch at offset {at}")]
     Residency {
-        /// Its first offset.
+        /// The batch's first offset.
         at: Offset,
     },
-    /// One batch is larger than the destination takes.
-    #[error("the batch at {at} is larger than the destination takes in one frame")]
+    /// A single batch exceeds the destination's size limit.
+    #[error("the batch at offset {at} exceeds the destination's frame size limit")]
     Oversized {
-        /// Its first offset.
+        /// The batch's first offset.
         at: Offset,
     },
-    /// What was read makes no frame: the source is damaged.
-    #[error("what was read makes no frame: {0}")]
+    /// The data read does not form a valid frame, so the local log is corrupt.
+    #[error("the local log does not form a valid frame: {0}")]
     Source(FrameError),
 }

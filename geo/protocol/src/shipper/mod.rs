@@ -1,11 +1,9 @@
-//! The shipper of one origin log to one destination: reads, narrows, sends without waiting, resyncs when refused.
+//! The shipper, which reads one origin log, filters it and pipelines its frames to one destination.
 //!
-//! It knows nothing that must survive it. Where to go on is the destination's watermark, asked for at each new
-//! session; replies to an earlier session are not believed, so one lost frame costs one resync, however many frames
-//! were behind it.
+//! It has no durable state. Each session begins by requesting the destination's watermark and resumes from there.
+//! Replies to earlier sessions are ignored, so a lost frame costs one resync, however many frames followed it.
 
 mod event;
-mod exit;
 mod packing;
 mod source;
 mod window;
@@ -13,28 +11,28 @@ mod window;
 use meridian_model::{Head, LogId, Offset, Region, limits};
 
 pub use self::event::{Action, Event, Stopped};
-use self::exit::Exit;
 use self::packing::Packing;
 pub use self::source::{Piece, Reading};
 use self::window::Window;
 use crate::coverage::{Divergence, Refused};
 use crate::frame::Item;
+use crate::residency::SendFilter;
 use crate::route::RouteEpoch;
 
-/// What a shipper is made of.
+/// The configuration of a shipper.
 #[derive(Clone, Debug)]
 pub struct ShipperConfig {
-    /// Whose messages.
+    /// The origin log.
     pub log: LogId,
-    /// To whom.
+    /// The destination region.
     pub destination: Region,
-    /// What begins below is older than the link.
+    /// Batches that begin below this offset predate the link, and are skipped.
     pub begin: Offset,
-    /// Bytes on their way at most. One frame may always be.
+    /// The maximum bytes in flight. One frame is always allowed.
     pub window_bytes: usize,
-    /// Bytes of a frame, at most, as far as batches allow.
+    /// The maximum frame size in bytes, unless a single batch is larger.
     pub frame_bytes: usize,
-    /// The log is another region's: the destination may have more of it than is here.
+    /// Whether the log belongs to another region, so that the destination may have more of it than this one.
     pub relays: bool,
 }
 
@@ -47,11 +45,11 @@ enum Phase {
     Stopped,
 }
 
-/// The state of shipping one log to one destination. Lost with its node, and that does no harm.
+/// The state of sending one log to one destination. It is kept in memory only, and is safe to lose.
 #[derive(Clone, Debug)]
 pub struct Shipper {
     log: LogId,
-    exit: Exit,
+    filter: SendFilter,
     frame_bytes: usize,
     relays: bool,
     epoch: RouteEpoch,
@@ -59,7 +57,7 @@ pub struct Shipper {
     connected: bool,
     session: u64,
     reading: bool,
-    /// The offset after what was sent last.
+    /// The end offset (exclusive) of the last frame sent.
     next: Offset,
     /// Unknown until a quorum has confirmed it.
     end: Option<Offset>,
@@ -67,12 +65,12 @@ pub struct Shipper {
 }
 
 impl Shipper {
-    /// Not connected. `session` must be higher than any that an earlier shipper of this log used on the same
-    /// stream; a random number or a term will do.
+    /// Creates a disconnected shipper. `session` must be higher than any that an earlier shipper of this log used on
+    /// the same stream; a random number or a term will do.
     pub fn new(config: ShipperConfig, epoch: RouteEpoch, session: u64) -> Self {
         Self {
             log: config.log,
-            exit: Exit { destination: config.destination, begin: config.begin },
+            filter: SendFilter { destination: config.destination, begin: config.begin },
             frame_bytes: config.frame_bytes.min(limits::GEO_FRAME_BYTES_MAX),
             relays: config.relays,
             epoch,
@@ -86,22 +84,22 @@ impl Shipper {
         }
     }
 
-    /// The destination's watermark as last heard.
+    /// Returns the destination's last reported watermark.
     pub fn watermark(&self) -> Offset {
         self.window.watermark()
     }
 
-    /// The offset after what was sent last.
+    /// Returns the end offset (exclusive) of the last frame sent.
     pub fn next(&self) -> Offset {
         self.next
     }
 
-    /// The present session: replies to others are not believed.
+    /// Returns the current session. Replies to other sessions are ignored.
     pub fn session(&self) -> u64 {
         self.session
     }
 
-    /// Whether it waits for the destination or ships.
+    /// Whether the shipper is sending, or waiting for the destination's watermark.
     pub fn is_running(&self) -> bool {
         !matches!(self.phase, Phase::Stopped | Phase::Disconnected)
     }
@@ -111,12 +109,12 @@ impl Shipper {
         self.frame_bytes = frame_bytes.min(limits::GEO_FRAME_BYTES_MAX);
     }
 
-    /// Bytes on their way.
+    /// Returns the bytes in flight.
     pub fn inflight_bytes(&self) -> usize {
         self.window.bytes()
     }
 
-    /// Takes an event.
+    /// Handles an event.
     pub fn handle(&mut self, event: Event) -> Vec<Action> {
         match event {
             Event::Connected => {
@@ -136,21 +134,21 @@ impl Shipper {
                 if first { self.ask() } else { self.read_more() }
             }
             Event::Silence if self.window.bytes() > 0 || self.phase == Phase::Asking => self.ask(),
-            Event::Watermark { session, watermark, head } if self.is_present(session) => {
-                self.heard(watermark, head)
+            Event::Watermark { session, watermark, head } if self.is_current(session) => {
+                self.on_watermark(watermark, head)
             }
-            Event::Refused { session, why } if self.is_present(session) => self.refused(why),
+            Event::Refused { session, why } if self.is_current(session) => self.refused(why),
             Event::Read(reading) if self.reading && reading.session == self.session => self.ship(reading),
             Event::Route { epoch, ours } => self.rerouted(epoch, ours),
             Event::Silence | Event::Watermark { .. } | Event::Refused { .. } | Event::Read(_) => Vec::new(),
         }
     }
 
-    fn is_present(&self, session: u64) -> bool {
-        self.is_running() && (session == self.session || planted!(OldSessionBelieved))
+    fn is_current(&self, session: u64) -> bool {
+        self.is_running() && (session == self.session || planted!(OldSessionAccepted))
     }
 
-    /// Begins a session: nothing of what was sent or asked before counts any more.
+    /// Begins a session, which invalidates all earlier frames, requests and reads.
     fn ask(&mut self) -> Vec<Action> {
         if self.phase == Phase::Stopped || !self.connected || self.end.is_none() {
             return Vec::new();
@@ -169,7 +167,7 @@ impl Shipper {
         vec![Action::Stop(why)]
     }
 
-    fn heard(&mut self, watermark: Offset, head: Head) -> Vec<Action> {
+    fn on_watermark(&mut self, watermark: Offset, head: Head) -> Vec<Action> {
         // A relay waits until it has caught up; then heads are compared.
         let end = self.end.unwrap_or(watermark);
         if watermark > end && !self.relays {
@@ -186,10 +184,10 @@ impl Shipper {
     fn refused(&mut self, why: Refused) -> Vec<Action> {
         match why {
             Refused::Gap { .. } if planted!(RefusalIgnored) => Vec::new(),
-            // Asked anew rather than taken from the refusal: one session, one place to go on from.
+            // Ask again rather than use the refusal's watermark, so that each session has one starting offset.
             Refused::Gap { .. } => self.ask(),
             Refused::Diverged(divergence) => self.stop(Stopped::Diverged(divergence)),
-            // Which route is in force is for the control group to say.
+            // Only the control group decides which route is in force.
             Refused::WrongRoute { .. } => self.stop(Stopped::NotUpstream),
             Refused::ForeignOrigin => self.stop(Stopped::Foreign),
             Refused::Residency { at } => self.stop(Stopped::Residency { at }),
@@ -232,14 +230,14 @@ impl Shipper {
             return self.stop(Stopped::Diverged(Divergence { at: self.next, ours, theirs: head }));
         }
         if reading.pieces.is_empty() {
-            // The source has less than was said. It says so again when it has more; asking on would be a hot loop.
+            // The source has less than it reported. Wait for a new end offset, since reading again would busy-loop.
             self.end = Some(self.next);
             return Vec::new();
         }
         let before = if planted!(SkipAlwaysVerified) { Some(head) } else { reading.before };
         let packing = Packing { log: self.log, epoch: self.epoch, frame_bytes: self.frame_bytes };
         let mut items: Vec<Item> =
-            reading.pieces.into_iter().map(|piece| self.exit.item(piece, reading.expired_before)).collect();
+            reading.pieces.into_iter().map(|piece| self.filter.item(piece, reading.expired_before)).collect();
         if let (None, Some(Item::Skip(first))) = (reading.before, items.first_mut()) {
             first.verified = planted!(SkipAlwaysVerified);
         }

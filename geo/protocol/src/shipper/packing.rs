@@ -1,20 +1,20 @@
-//! Packing items into frames: as few as the bounds allow.
+//! Packs items into as few frames as the limits allow.
 
 use meridian_model::{Head, LogId, Offset, limits};
 
 use crate::frame::{Frame, FrameError, Item, PREFIX_BYTES};
 use crate::route::RouteEpoch;
 
-/// What all frames of one packing share.
+/// The parameters common to all frames of one read.
 pub(super) struct Packing {
     pub(super) log: LogId,
     pub(super) epoch: RouteEpoch,
-    /// A frame may be larger only if one item alone is.
+    /// The maximum frame size in bytes, unless a single item is larger.
     pub(super) frame_bytes: usize,
 }
 
 impl Packing {
-    /// Frames of consecutive items from `from` on, each on the head that the one before it ends with.
+    /// Packs consecutive items that start at `from`. Each frame begins with the head that the previous one ends with.
     pub(super) fn frames(
         &self,
         from: Offset,

@@ -1,4 +1,4 @@
-//! What a shipper reads: pieces of an origin log, as the region that ships has them.
+//! The input of a shipper: pieces of an origin log, as the sending region stores them.
 
 use meridian_model::batch::Batch;
 use meridian_model::{Head, Offset, OffsetRange, Stamp, UnixMs};
@@ -8,20 +8,20 @@ use crate::frame::{Shipped, Skip, SkipReason};
 /// The answer to [`super::Action::Read`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reading {
-    /// As asked.
+    /// The session of the read request.
     pub session: u64,
-    /// As asked.
+    /// The first offset of the read request.
     pub from: Offset,
-    /// The head at `from`. `None` where it is no longer kept: then the first piece is a hole.
+    /// The head at `from`. `None` if it is no longer stored, in which case the first piece is a hole.
     pub before: Option<Head>,
-    /// What follows, without gaps. Whole batches only, and at least one piece unless `from` is the end.
+    /// Contiguous pieces from `from` on. Batches are whole, and there is at least one piece unless `from` is the end.
     pub pieces: Vec<Piece>,
-    /// Batches that expired before this time are skipped. A clock that may destroy, see
-    /// [`meridian_model::clock::QuorumTime::destructive`]; `None` while there is none.
+    /// Batches that expired before this time are skipped. It comes from
+    /// [`meridian_model::clock::QuorumTime::destructive`], and is `None` while that is unavailable.
     pub expired_before: Option<UnixMs>,
 }
 
-/// Some offsets of the log.
+/// A range of offsets of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
     /// A batch.
@@ -30,15 +30,15 @@ pub enum Piece {
         base: Offset,
         /// When the origin appended it, by the origin's clock.
         appended_at: UnixMs,
-        /// What the origin stamped on it.
+        /// The region sets that the origin recorded for it.
         stamp: Stamp,
-        /// Verbatim.
+        /// The batch, verbatim.
         batch: Batch,
         /// The head after it.
         after: Head,
     },
-    /// Nothing: retention took it, this region skipped it itself, or it belongs to an older log. Not verified where
-    /// any skip was not that lies in it.
+    /// Offsets without a stored batch: retention removed it, this region skipped it, or it belongs to an older log. The
+    /// hole is unverified if any skip within it is.
     Hole(Skip),
 }
 
@@ -52,7 +52,7 @@ impl Piece {
         }
     }
 
-    pub(super) fn into_shipped(self) -> Result<Shipped, Skip> {
+    pub(crate) fn into_shipped(self) -> Result<Shipped, Skip> {
         match self {
             Piece::Batch { base, appended_at, stamp, batch, after } => {
                 Ok(Shipped { base, appended_at, stamp, batch, after })
@@ -61,7 +61,7 @@ impl Piece {
         }
     }
 
-    pub(super) fn skipped(&self, reason: SkipReason) -> Skip {
+    pub(crate) fn skipped(&self, reason: SkipReason) -> Skip {
         match self {
             Piece::Batch { after, .. } => Skip { range: self.range(), reason, after: *after, verified: true },
             Piece::Hole(skip) => *skip,

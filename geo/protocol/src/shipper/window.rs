@@ -1,4 +1,4 @@
-//! The window: frames that are on their way, in bytes.
+//! The send window, which limits the bytes of in-flight frames.
 
 use std::collections::VecDeque;
 
@@ -8,7 +8,7 @@ use meridian_model::Offset;
 pub(super) struct Window {
     bytes_max: usize,
     bytes: usize,
-    /// Where each frame ends, and its bytes, in the order in which they were sent.
+    /// The end offset and the size in bytes of each frame, in send order.
     frames: VecDeque<(Offset, usize)>,
     watermark: Offset,
 }
@@ -26,7 +26,7 @@ impl Window {
         self.bytes
     }
 
-    /// How many bytes may be sent now. With nothing on its way, something always may.
+    /// Returns how many bytes may be sent now. At least 1 when nothing is in flight.
     pub(super) fn room(&self) -> usize {
         let room = self.bytes_max.saturating_sub(self.bytes);
         if planted!(WindowUnbounded) {

@@ -1,4 +1,4 @@
-//! Acks in three regions against a history of who was allowed to ack what (GEO-4).
+//! Checks acks in three regions against a history of the permitted acks (GEO-4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use meridian_random::{met, until_met};
 use proptest::prelude::*;
 
 use super::dice::Dice;
-use crate::acks::{AckEpoch, AckSet, AckState, Joined, Told};
+use crate::acks::{AckEpoch, AckSet, AckState, AckUpdate, Joined};
 
 met!(
     OpAck,
@@ -52,7 +52,7 @@ const PRESENT: [[u64; 2]; 3] = [[12, 8], [5, 12], [8, 4]];
 
 type Plain = BTreeSet<(LogId, u64)>;
 
-/// What may be acked in an epoch, and what it began with.
+/// The permitted acks and the base of an epoch.
 #[derive(Default)]
 struct Rightful {
     acked: Plain,
@@ -171,7 +171,7 @@ impl World {
         self.acked(region, acked, offsets, counts)
     }
 
-    /// A consumer acked, or was refused: only the active region may let it.
+    /// A consumer acks, which must succeed only in the active region.
     fn acked(
         &mut self,
         region: usize,
@@ -219,7 +219,7 @@ impl World {
         self.rightful.insert(epoch, Rightful { acked: base.clone(), base });
     }
 
-    fn tell(&mut self, from: usize, told: Option<Told>) {
+    fn tell(&mut self, from: usize, told: Option<AckUpdate>) {
         let Some(told) = told else {
             return;
         };
@@ -249,11 +249,11 @@ impl World {
             _ => self.flying.remove(at),
         };
         counts.met(Met::OpHear);
-        let told = Told::decode(&bytes).map_err(|error| error.to_string())?;
+        let told = AckUpdate::decode(&bytes).map_err(|error| error.to_string())?;
         self.join(to, &told, counts)
     }
 
-    fn join(&mut self, to: usize, told: &Told, counts: &mut Coverage) -> Result<(), String> {
+    fn join(&mut self, to: usize, told: &AckUpdate, counts: &mut Coverage) -> Result<(), String> {
         let before = self.regions[to].epoch().cloned();
         let joined = self.regions[to].join(told);
         counts.met(match joined {
@@ -292,7 +292,7 @@ impl World {
         assert_eq!(one.digest() == other.digest(), same, "the digests lie");
     }
 
-    /// GEO-4: a region has all that its epoch began with, and beyond that only what was rightfully acked in it.
+    /// GEO-4: a region has its epoch's base, and otherwise only valid acks from that epoch.
     fn check(&self) -> Result<(), String> {
         for (state, name) in self.regions.iter().zip(REGIONS) {
             let Some(epoch) = state.epoch() else {
@@ -310,7 +310,7 @@ impl World {
         Ok(())
     }
 
-    /// Everybody tells everybody everything: all know the same, and the highest epoch has won.
+    /// After all regions exchange their full states, they agree and the highest epoch has won.
     fn converge(&mut self, counts: &mut Coverage) -> Result<(), String> {
         self.flying.clear();
         let highest = self.regions.iter().filter_map(|state| state.epoch().cloned()).max();

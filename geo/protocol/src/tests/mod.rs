@@ -1,4 +1,4 @@
-//! The protocol against models that are plainly right: random schedules, counted, and faults that must be seen.
+//! Model tests of the protocol, with random schedules, coverage counts and planted faults.
 
 mod acks;
 mod dice;

@@ -1,4 +1,4 @@
-//! The checks are worth something: every fault planted in the protocol is seen.
+//! Checks that the model tests detect every planted fault.
 
 use meridian_random::all_seen;
 

@@ -1,4 +1,4 @@
-//! Judges a recorded history: exit 0 if it passes, 1 if a promise was broken, 2 if that cannot be told.
+//! Checks a recorded history, and exits with 0 for a pass, 1 for a violation and 2 if the result is unknown.
 
 use std::{fs::File, io::BufReader, path::PathBuf, process::ExitCode, time::Duration};
 
@@ -6,7 +6,7 @@ use clap::Parser;
 use meridian_checker::{Options, Promise, check};
 use meridian_history::History;
 
-/// Judges a recorded history of a Meridian cluster.
+/// Check a recorded history of a Meridian cluster against its guarantees.
 #[derive(Debug, Parser)]
 #[command(name = "meridian-check", version)]
 struct Args {
@@ -15,13 +15,13 @@ struct Args {
     /// Print the whole report as JSON instead of a table.
     #[arg(long)]
     json: bool,
-    /// Also demand that this promise was exercised, such as LOG-6; may be given again.
-    #[arg(long, value_name = "PROMISE")]
+    /// Also require that the history exercises this guarantee, such as LOG-6; repeatable.
+    #[arg(long, value_name = "GUARANTEE")]
     demand: Vec<Promise>,
-    /// Do not demand that this promise was exercised; may be given again.
-    #[arg(long, value_name = "PROMISE")]
+    /// Do not require that the history exercises this guarantee; repeatable.
+    #[arg(long, value_name = "GUARANTEE")]
     excuse: Vec<Promise>,
-    /// Seconds for the search of one name or partition.
+    /// Time limit of the linearizability search for each topic name or partition, in seconds.
     #[arg(long, default_value_t = 10)]
     search_secs: u64,
 }

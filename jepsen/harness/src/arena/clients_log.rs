@@ -1,4 +1,4 @@
-//! What the clients' own library says, in the run's folder: half of the evidence when a client hangs.
+//! Writes the SDK's log to the run's directory, for diagnosing a client that hangs.
 
 use std::fs::File;
 use std::io::{self, Write};

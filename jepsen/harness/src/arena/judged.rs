@@ -1,4 +1,4 @@
-//! What came of a run: the judgement of its history, and the figures.
+//! The result of a run: the checker's report and the statistics.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! One test: a cluster, its clients, its faults, its history; and the evidence, if it fails.
+//! One test's cluster, clients, faults and history, with its files kept if it fails.
 
 pub(crate) mod clients_log;
 mod judged;

@@ -1,4 +1,4 @@
-//! What a test is about to do, in one place: its cluster, its needs, its seed, its counts.
+//! A test's plan: its cluster, required capabilities, seed and counts.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `meridian-jepsen`: run a workload under faults and judge it, probe the machine, sweep up after dead runs.
+//! `meridian-jepsen`: runs and checks a workload under faults, probes the machine, or cleans up after dead runs.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use meridian_harness::sweep;
 use meridian_harness::workload::Spec;
 use meridian_sdk::Retention;
 
-/// Real processes under real faults, judged from what their clients saw.
+/// Run Meridian nodes as real processes under faults, and check the history that their clients record.
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Args {
@@ -25,49 +25,49 @@ struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a workload under faults, then heal, rescan every replica and judge the history.
+    /// Run a workload under faults, then heal, rescan every replica and check the history.
     Run(RunArgs),
-    /// Try every fault once and print what this machine can do.
+    /// Try every fault once and print which ones this machine supports.
     Probe,
-    /// Remove what dead runs left behind.
+    /// Remove the namespaces, mounts and files of dead runs.
     Sweep,
 }
 
 #[derive(Debug, Parser)]
 struct RunArgs {
-    /// Which clients are at work.
+    /// The clients to run.
     #[arg(long, value_enum, default_value_t = Clients::Mixed)]
     workload: Clients,
     /// Faults, separated by commas: kill, pause, pause-kill, partition, power, power-all. Empty: none.
     #[arg(long, value_delimiter = ',', default_value = "kill")]
     faults: Vec<Kind>,
-    /// How long faults go on, in seconds.
+    /// Duration of the fault phase, in seconds.
     #[arg(long, default_value_t = 30)]
     seconds: u64,
-    /// Where every choice comes from. Absent: a fresh one.
+    /// The random seed. Default: a new one.
     #[arg(long)]
     seed: Option<u64>,
-    /// Nodes of the cluster.
+    /// Number of nodes.
     #[arg(long, default_value_t = 3)]
     nodes: u64,
-    /// Partitions of the topic.
+    /// Number of partitions.
     #[arg(long, default_value_t = 3)]
     partitions: u32,
-    /// Never sync: the run must then fail when power is lost.
+    /// Disable fsync. A run with power loss must then fail.
     #[arg(long)]
     unsafe_no_sync: bool,
-    /// Keep the run's folder even if it passes.
+    /// Keep the run's directory even if it passes.
     #[arg(long)]
     keep: bool,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Clients {
-    /// Producers of both sorts, rivals, readers, probes and an administrator.
+    /// SDK and raw gRPC producers, producers that fence each other, readers, probes and an admin client.
     Mixed,
     /// Producers and readers of the SDK only.
     Sdk,
-    /// Administrators.
+    /// Admin clients only.
     Control,
 }
 

@@ -1,4 +1,4 @@
-//! What a node says of itself to Prometheus.
+//! Reads a node's Prometheus metrics.
 
 use anyhow::{Context, Result};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,7 +18,7 @@ impl Metrics {
     pub fn gauge(&self, name: &str) -> Result<f64> {
         let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
         let text = &self.0;
-        text.lines().find_map(value).with_context(|| format!("no {name} in what the node says:\n{text}"))
+        text.lines().find_map(value).with_context(|| format!("no {name} in the node's metrics:\n{text}"))
     }
 }
 

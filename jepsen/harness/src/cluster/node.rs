@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use rustix::process::Signal;
 use serde::Deserialize;
 
 use super::config::NodeConfig;
@@ -182,7 +183,7 @@ impl Node {
     /// # Errors
     /// If it does not run.
     pub fn anonymous_bytes(&self) -> Result<u64> {
-        let process = self.process.as_ref().context("it does not run")?;
+        let process = self.process.as_ref().context("the node is not running")?;
         let status = fs::read_to_string(format!("/proc/{}/status", process.pid()))?;
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).context("no RssAnon")?;
         let kib: u64 = line.trim().trim_end_matches("kB").trim().parse()?;
@@ -212,7 +213,7 @@ impl Node {
     /// # Errors
     /// If it did not run, or does not end.
     pub fn kill(&mut self) -> Result<()> {
-        let process = self.process.as_mut().context("it does not run")?;
+        let process = self.process.as_mut().context("the node is not running")?;
         self.ended_by_us = true;
         process.kill()?;
         self.last_exit = process.exit();
@@ -225,9 +226,9 @@ impl Node {
     /// # Errors
     /// If it did not run, or does not end in time.
     pub fn shut_down(&mut self) -> Result<Exit> {
-        let process = self.process.as_mut().context("it does not run")?;
+        let process = self.process.as_mut().context("the node is not running")?;
         self.ended_by_us = true;
-        process.signal(libc::SIGTERM)?;
+        process.signal(Signal::TERM)?;
         let exit = wait::until_blocking("an orderly shutdown", SHUTDOWN_MAX, || process.exit())?;
         self.last_exit = Some(exit.clone());
         self.process = None;
@@ -239,8 +240,8 @@ impl Node {
     /// # Errors
     /// If it does not run or does not stop.
     pub fn pause(&mut self) -> Result<()> {
-        let process = self.process.as_ref().context("it does not run")?;
-        process.signal(libc::SIGSTOP)?;
+        let process = self.process.as_ref().context("the node is not running")?;
+        process.signal(Signal::STOP)?;
         wait::until_blocking("a process to stop", STOP_MAX, || process.is_stopped().then_some(()))
     }
 
@@ -249,9 +250,9 @@ impl Node {
     /// # Errors
     /// If it does not run or does not go on.
     pub fn resume(&mut self) -> Result<()> {
-        let process = self.process.as_ref().context("it does not run")?;
-        process.signal(libc::SIGCONT)?;
-        wait::until_blocking("a process to go on", STOP_MAX, || (!process.is_stopped()).then_some(()))
+        let process = self.process.as_ref().context("the node is not running")?;
+        process.signal(Signal::CONT)?;
+        wait::until_blocking("a process to resume", STOP_MAX, || (!process.is_stopped()).then_some(()))
     }
 
     /// Moves the wall clock by something like `+365d`; only with movable clocks.

@@ -1,4 +1,4 @@
-//! A node's process: its own group, dead when the harness dies, its words in a log file.
+//! A node's process, which has its own process group, dies with the harness and logs to a file.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -9,6 +9,7 @@ use std::sync::{OnceLock, mpsc};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
+use rustix::process::Signal;
 
 use crate::{run, syscall, wait};
 
@@ -92,7 +93,7 @@ impl Process {
     ///
     /// # Errors
     /// If the process is gone.
-    pub fn signal(&self, signal: i32) -> io::Result<()> {
+    pub fn signal(&self, signal: Signal) -> io::Result<()> {
         syscall::signal(self.pid(), signal)
     }
 
@@ -127,7 +128,9 @@ pub fn binary() -> Result<PathBuf> {
     let own = std::env::current_exe()?;
     let beside = own.ancestors().skip(1).take(3).map(|folder| folder.join("meridian"));
     let found = beside.into_iter().find(|file| file.is_file());
-    found.context("no `meridian` beside this program: cargo build -p meridian-daemon, or set MERIDIAN_BIN")
+    found.context(
+        "no `meridian` binary next to this program: run `cargo build -p meridian` or set MERIDIAN_BIN",
+    )
 }
 
 /// How long ago the program under test was built.

@@ -1,4 +1,4 @@
-//! Who belongs to the region, and what each node is there for: what the harness knows, and what the region says.
+//! The region's members and their states, as the harness expects them and as the region reports them.
 
 use std::collections::BTreeSet;
 use std::sync::{MutexGuard, PoisonError};
@@ -41,7 +41,7 @@ impl Cluster {
         let begun = Instant::now();
         self.node(id)?.start()?;
         self.await_ready(id, READY_MAX).await?;
-        let what = format!("node {id} to be one of the region");
+        let what = format!("node {id} to join the region");
         self.await_roster(&what, READY_MAX, |roster| roster.node(id).is_some_and(|node| node.reachable))
             .await?;
         self.present().insert(id);
@@ -56,10 +56,10 @@ impl Cluster {
     /// The nodes as the region says now.
     ///
     /// # Errors
-    /// If nobody leads the control group at the moment.
+    /// If the control group has no leader at the moment.
     pub async fn roster(&self) -> Result<Roster> {
         let control = self.leading(|group| GroupId(group.group).is_control()).await;
-        let (seen, _) = control.context("nobody leads the control group")?;
+        let (seen, _) = control.context("the control group has no leader")?;
         Ok(Roster { leader: seen.answering_node, nodes: seen.nodes })
     }
 
@@ -111,7 +111,7 @@ impl Cluster {
     ) -> Result<()> {
         let begun = Instant::now();
         for partition in 0..partitions {
-            let what = format!("{copies} copies of {topic}[{partition}] on {on:?}");
+            let what = format!("{copies} replicas of {topic}[{partition}] on {on:?}");
             let mut last = String::new();
             let left = within.saturating_sub(begun.elapsed());
             let outcome = wait::until(&what, left, async || {
@@ -123,7 +123,7 @@ impl Cluster {
             outcome.await.map_err(|error| error.context(last))?;
         }
         let left = within.saturating_sub(begun.elapsed());
-        self.await_roster("no copy to be on its way", left, |roster| roster.moving() == 0).await.map(drop)
+        self.await_roster("all replica moves to finish", left, |roster| roster.moving() == 0).await.map(drop)
     }
 
     pub(super) fn present(&self) -> MutexGuard<'_, BTreeSet<u64>> {

@@ -1,4 +1,4 @@
-//! What a cluster is made of, before it is.
+//! The settings from which a cluster is started.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! What the nodes say about themselves: formed or not, who leads, how far a replica is.
+//! Queries the nodes for cluster formation, leaders and replica progress.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -50,7 +50,7 @@ impl Cluster {
     /// If nobody leads at the moment.
     pub async fn leader(&self, topic: &str, partition: u32) -> Result<(u64, GroupStatus)> {
         let led = self.leading(|group| is_of(group, topic, partition)).await;
-        let (seen, group) = led.with_context(|| format!("nobody leads {topic}[{partition}]"))?;
+        let (seen, group) = led.with_context(|| format!("{topic}[{partition}] has no leader"))?;
         Ok((seen.answering_node, group))
     }
 
@@ -84,7 +84,7 @@ impl Cluster {
         let mut told = String::new();
         for id in self.ids() {
             let groups = self.ask(id).await.map(|seen| seen.groups);
-            let _ = writeln!(told, "node {id} says of its groups: {groups:#?}");
+            let _ = writeln!(told, "groups of node {id}: {groups:#?}");
             let Ok(channel) = self.channel(id) else { continue };
             let mut metadata = MetadataServiceClient::new(channel);
             let asked = metadata.lookup_topic(LookupTopicRequest { topic: topic.into() });

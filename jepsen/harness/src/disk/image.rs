@@ -1,4 +1,4 @@
-//! A loop image with a filesystem, and its power switch.
+//! A filesystem in a loop image, with simulated power loss.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -76,7 +76,7 @@ impl Image {
     /// until then the same filesystem would be mounted once more, without power.
     pub(super) fn remount(&self) -> Result<()> {
         let mut failed = None;
-        let fresh = wait::until_blocking("a filesystem to be mounted anew", RELEASE_MAX, || {
+        let fresh = wait::until_blocking("a filesystem to be remounted", RELEASE_MAX, || {
             let mounted = self.unmount().and_then(|()| self.mount()).and_then(|()| self.take_a_write());
             mounted.map_err(|error| failed = Some(error)).ok()
         });

@@ -1,4 +1,4 @@
-//! The disk of one node: a plain folder, or a filesystem of its own whose power can be cut.
+//! A node's disk: a plain directory, or its own filesystem whose power can be cut.
 
 mod image;
 
@@ -158,7 +158,7 @@ impl Disk {
     fn image(&self) -> Result<&Image> {
         match &self.image {
             Some(image) => Ok(image),
-            None => bail!("a plain folder has no power to cut and no size to fill"),
+            None => bail!("power loss and a full disk need a loop image, not a plain directory"),
         }
     }
 }
@@ -177,5 +177,5 @@ fn space(folder: &Path, column: &str) -> Result<u64> {
     let column = format!("--output={column}");
     let told = shell::run("df", &["-B1", &column, &folder.to_string_lossy()])?;
     let number = told.lines().last().and_then(|line| line.trim().parse().ok());
-    number.with_context(|| format!("df said {told:?}"))
+    number.with_context(|| format!("unexpected output of df: {told:?}"))
 }

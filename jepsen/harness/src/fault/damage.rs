@@ -115,7 +115,7 @@ fn journal_file(data: &Path, before: usize) -> Result<PathBuf> {
     // They are named by number.
     files.sort_by(|(_, one), (_, other)| other.cmp(one));
     let file = files.into_iter().nth(before).map(|(_, path)| path);
-    file.with_context(|| format!("{} has not so many files of a journal", data.display()))
+    file.with_context(|| format!("{} has too few journal files", data.display()))
 }
 
 /// The largest file below a folder with this extension.

@@ -1,6 +1,6 @@
-//! Finding the records in a file of a node's journal, so that a flipped bit hits what it should.
+//! Locates the records in a journal file, so that a bit flip hits the intended one.
 //!
-//! What is known here is the format that `replication/storage/src/journal/record.rs` describes, read without that code.
+//! This parses the format of `replication/storage/src/journal/record.rs` independently of that code.
 
 use std::ops::Range;
 

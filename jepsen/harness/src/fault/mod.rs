@@ -1,4 +1,4 @@
-//! Faults, each written into the history when it is put in and when it is taken out.
+//! Faults, each recorded in the history when it is injected and when it is healed.
 
 mod damage;
 mod journal;
@@ -274,7 +274,7 @@ impl Faults {
     pub async fn move_clock(&self, id: u64, offset: &str, at_least_ms: u64) -> Result<FaultEffect> {
         let pending = self.recorder.invoke(PROCESS, fault("clock", &target(id), FaultPhase::Installed));
         self.cluster.node(id)?.set_clock(offset)?;
-        let seen = wait::until("the clock to be seen moved", CLOCK_MAX, async || {
+        let seen = wait::until("the node to report the changed clock", CLOCK_MAX, async || {
             let cluster = self.cluster.ask(id).await.ok()?;
             let offsets = cluster.nodes.iter().filter(|node| node.node != id);
             offsets

@@ -58,7 +58,7 @@ impl FromStr for Kind {
         let found = Self::ALL.into_iter().find(|kind| kind.name() == text);
         found.ok_or_else(|| {
             let known: Vec<&str> = Self::ALL.iter().map(|kind| kind.name()).collect();
-            format!("no fault {text:?}; there are {}", known.join(", "))
+            format!("unknown fault {text:?}; expected one of {}", known.join(", "))
         })
     }
 }

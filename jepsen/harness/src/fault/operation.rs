@@ -1,5 +1,4 @@
-//! What operators do to a region while it works, written into the history as faults are: a run that planned it
-//! and did not do it fails.
+//! Operator actions, recorded in the history like faults so that a run fails if a planned one did not happen.
 
 use std::future::Future;
 

@@ -1,4 +1,4 @@
-//! The shapes a partition can have, as lists of cut directions.
+//! The shapes of network partitions, as lists of blocked directions.
 
 use crate::net::{Cut, Peer};
 

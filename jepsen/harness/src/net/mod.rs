@@ -1,4 +1,4 @@
-//! Where nodes live on the network: loopback addresses of their own, or namespaces whose links can be cut.
+//! Places nodes on the network: on their own loopback addresses, or in namespaces whose links can be cut.
 
 pub(crate) mod names;
 mod namespaces;

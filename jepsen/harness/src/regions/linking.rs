@@ -1,4 +1,4 @@
-//! Linking each region to each other one, as an operator does it.
+//! Links every pair of regions, as an operator would.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ impl Regions {
     pub async fn link(&self) -> Result<()> {
         let names: Vec<&str> = self.names().collect();
         let region =
-            |name: &str| Region::parse(name).with_context(|| format!("{name} is no name of a region"));
+            |name: &str| Region::parse(name).with_context(|| format!("{name} is not a valid region name"));
         let all: Vec<Region> = names.iter().map(|name| region(name)).collect::<Result<_>>()?;
         for from in &names {
             let admin = self.cluster(from)?.client(3)?;
@@ -41,7 +41,10 @@ impl Regions {
         let first = names.first().context("no region")?;
         let client = self.cluster(first)?.client(3)?;
         let admin = client.admin();
-        admin.set_namespace_regions(TENANT, NAMESPACE, &all, None, None).await.context("let it replicate")?;
+        admin
+            .set_namespace_regions(TENANT, NAMESPACE, &all, None, None)
+            .await
+            .context("set the namespace's regions")?;
         Ok(())
     }
 
@@ -56,7 +59,7 @@ impl Regions {
         self.cluster(first)?.client(1)?.admin().create_topic(topic).await.context("create the topic")?;
         for region in &names {
             let client = self.cluster(region)?.client(1)?;
-            wait::until(&format!("{name} is in {region}"), APPEARS_MAX, async || {
+            wait::until(&format!("{name} to appear in {region}"), APPEARS_MAX, async || {
                 let known = client.admin().get_topic(&name).await.ok()?;
                 (known.partitions.len() == partitions).then_some(())
             })

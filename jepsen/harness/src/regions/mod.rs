@@ -1,4 +1,4 @@
-//! Several regions, each a cluster of its own, joined by wires that can be cut and slowed.
+//! Several regions, each its own cluster, joined by proxies that can cut and delay traffic.
 
 mod linking;
 mod wire;
@@ -158,7 +158,7 @@ impl Regions {
 
     fn between(&self, from: &str, to: &str) -> Result<&Vec<Wire>> {
         let key = (from.to_owned(), to.to_owned());
-        self.wires.get(&key).with_context(|| format!("there is no wire from {from} to {to}"))
+        self.wires.get(&key).with_context(|| format!("there is no link proxy from {from} to {to}"))
     }
 }
 

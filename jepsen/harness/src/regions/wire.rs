@@ -1,7 +1,7 @@
-//! A wire between two regions: TCP passes through it, later, in fits and starts, or not at all.
+//! A TCP proxy between two regions that can delay, stall or block traffic.
 //!
-//! What is cut is lost without a word, as by a router that drops packets: connections stay open and nothing arrives. TCP
-//! itself would send again what was under way once the wire is whole, so what was taken in is held back, not dropped.
+//! A cut is silent, like a router that drops packets: connections stay open and nothing arrives. TCP would retransmit
+//! in-flight data after the cut heals, so the proxy holds back the data it has accepted instead of dropping it.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -84,7 +84,7 @@ impl Wire {
     /// # Errors
     /// If there is no port.
     pub async fn to(to: SocketAddr) -> Result<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").await.context("a port for a wire")?;
+        let listener = TcpListener::bind("127.0.0.1:0").await.context("bind a port for the link proxy")?;
         let address = listener.local_addr()?;
         let condition = watch::Sender::new(Condition::default());
         let (carried, lost) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());

@@ -1,4 +1,4 @@
-//! Clients of many kinds at work at once, each writing down what it did and saw.
+//! Runs clients of many kinds concurrently, each recording its operations.
 
 mod rescan;
 mod witness;
@@ -190,7 +190,7 @@ impl Workload {
             let patience = deadline.saturating_duration_since(Instant::now());
             match tokio::time::timeout(patience, self.tasks.join_next()).await {
                 Ok(Some(Ok(()))) => left -= 1,
-                Ok(Some(Err(error))) => bail!("a client ended badly: {error}"),
+                Ok(Some(Err(error))) => bail!("a client failed: {error}"),
                 Ok(None) => break,
                 Err(_) => bail!("{left} clients did not finish within {} s after heal", within.as_secs()),
             }

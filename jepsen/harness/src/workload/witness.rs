@@ -1,4 +1,4 @@
-//! Looking at one replica while the work goes on: does it hold every message that was acked so far?
+//! Checks during a run that one replica holds every message acked so far.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! A region that is changed while it works and while things break: nodes are drained, join, leave, die for good.
 //! Every time nothing acked is lost (LOG-1), no application sees an error, and in the end the region is as asked.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -13,7 +14,8 @@ use meridian_harness::wait;
 use meridian_harness::workload::{Looked, Spec, Workload};
 use meridian_history::FaultEffect;
 use meridian_proto::admin::NodeDuty;
-use meridian_sdk::Retention;
+use meridian_sdk::admin::NewTopic;
+use meridian_sdk::{Message, Retention};
 
 const TOPIC: &str = "events";
 const PARTITIONS: u32 = 4;
@@ -72,7 +74,7 @@ async fn expect_refused(arena: &Arena, id: u64) -> Result<()> {
     })
     .await?;
     let said = arena.cluster.node(id)?.log_tail();
-    ensure!(said.contains("give it an empty data folder"), "node {id} does not say what to do:\n{said}");
+    ensure!(said.contains("give it an empty data"), "node {id} does not say what to do:\n{said}");
     Ok(())
 }
 
@@ -338,11 +340,12 @@ async fn what_is_left_goes_on_when_an_operator_says_so() -> Result<()> {
     let lost = format!("{first},{second}");
     expect_unsafe_refusals(&arena, left, &lost)?;
     let said = arena.offline("unsafe-recover", left, &["--lost", &lost, CONSENT])?;
-    ensure!(said.matches("goes on alone here").count() == PARTITIONS as usize + 1, "{said}");
+    ensure!(said.matches("continues on this node alone").count() == PARTITIONS as usize + 1, "{said}");
     let since = Instant::now();
     arena.faults.restart("kill", left).await?;
     arena.recovered(&workload, since).await?;
     say(&format!("  node {left} goes on alone {:.2} s after it was told to", since.elapsed().as_secs_f64()));
+    expect_new_partitions_start(&arena, [first, second]).await?;
     // With its data a lost node is not heard: what it knows is another region now.
     arena.cluster.start_node(first).await?;
     workload.tally().await_acks(100, CATCH_UP).await?;
@@ -363,6 +366,31 @@ async fn what_is_left_goes_on_when_an_operator_says_so() -> Result<()> {
     arena.expect_pass(&judged)?;
     expect_serving(&arena, &ids).await?;
     arena.finish();
+    Ok(())
+}
+
+/// Once the lost nodes are fenced, every partition of a new topic with replication factor 1 accepts a message.
+async fn expect_new_partitions_start(arena: &Arena, lost: [u64; 2]) -> Result<()> {
+    const SINGLE: &str = "single-replica";
+    let fenced = |roster: &Roster| {
+        lost.iter().all(|id| roster.node(*id).is_some_and(|node| node.duty() == NodeDuty::Draining))
+    };
+    arena.cluster.await_roster("the lost nodes to show as draining", CATCH_UP, fenced).await?;
+    arena.new_topic(NewTopic { replication: 1, ..NewTopic::new(SINGLE, PARTITIONS) }).await?;
+    let client = arena.cluster.client(arena.chance("single-replica client").any())?;
+    let producer = client.producer(SINGLE).build().await?;
+    let mut accepted = BTreeSet::new();
+    for key in 0..200 {
+        let receipt = producer.send(Message::new("x").with_key(format!("key-{key}"))).await?.await?;
+        accepted.insert(receipt.partition);
+        if accepted.len() == PARTITIONS as usize {
+            break;
+        }
+    }
+    ensure!(accepted.len() == PARTITIONS as usize, "only partitions {accepted:?} accepted a message");
+    producer.close().await?;
+    // Otherwise its replicas would be rebalanced while the caller waits for all moves to end.
+    client.admin().delete_topic(SINGLE).await?;
     Ok(())
 }
 

@@ -65,7 +65,7 @@ async fn restore(cluster: &Cluster, from: u64, image: &str) -> Result<()> {
     let program = binary()?.display().to_string();
     let said =
         shell::run(&program, &["unsafe-recover", "--config", &config, "--lost", &lost.join(","), CONSENT])?;
-    ensure!(said.contains("goes on alone here"), "{said}");
+    ensure!(said.contains("continues on this node alone"), "{said}");
     for id in &ids {
         cluster.node(*id)?.start()?;
         cluster.await_ready(*id, READY_MAX).await?;

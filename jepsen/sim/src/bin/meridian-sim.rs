@@ -1,4 +1,4 @@
-//! Runs seeds of the simulated region: one with all its details, or many with a table.
+//! Runs the simulator for one seed with full details, or for many with a summary table.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -10,20 +10,20 @@ use clap::Parser;
 use meridian_scenario::Event;
 use meridian_sim::{Outcome, Plant, Spec, run, sweep};
 
-/// Runs a simulated region from a seed, or from many, and has its history judged.
+/// Simulate a cluster from one seed or many, and check its history.
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Args {
     /// The seed to run.
     #[arg(long, conflicts_with = "seeds", required_unless_present = "seeds")]
     seed: Option<u64>,
-    /// Seeds to run, as FIRST..END, each in a process of its own.
+    /// Seeds to run, as FIRST..END (END is exclusive), each in its own process.
     #[arg(long, value_parser = parse_range)]
     seeds: Option<Range<u64>>,
-    /// Regions, each linked with each other one. 1: one without links.
+    /// Number of regions. Every pair of regions is linked.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=3))]
     regions: u64,
-    /// Virtual seconds of work under faults: 15, of several regions 8, unless said otherwise.
+    /// Virtual seconds of load under faults. Default: 15, or 8 with several regions.
     #[arg(long)]
     seconds: Option<u64>,
     /// Perform the operator events that the seed chooses, in one region or two.
@@ -32,7 +32,7 @@ struct Args {
     /// Perform these operator events, in order.
     #[arg(long, value_delimiter = ',')]
     events: Vec<Event>,
-    /// How long a seed may take in the real world, in seconds: 120, with operator events 600, unless said otherwise.
+    /// Wall-clock limit of a seed, in seconds. Default: 120, or 600 with operator events.
     #[arg(long)]
     wall_seconds_max: Option<u64>,
     /// Write the trace as text.
@@ -55,11 +55,14 @@ fn parse_range(text: &str) -> Result<Range<u64>, String> {
     Ok(number(first)?..number(end)?)
 }
 
-/// A region in which somebody is busy without an end never lets virtual time pass: the process ends all the same.
-fn end_by_itself(after: Duration) {
+/// Exits after a wall-clock limit, because a task that never yields keeps virtual time from advancing.
+fn start_watchdog(after: Duration) {
     std::thread::spawn(move || {
         std::thread::sleep(after);
-        eprintln!("not over after {} s: virtual time stands still", after.as_secs());
+        eprintln!(
+            "the run did not finish within {} s of wall-clock time; virtual time may be stuck",
+            after.as_secs()
+        );
         std::process::exit(3);
     });
 }
@@ -85,7 +88,7 @@ fn main() -> Result<ExitCode> {
         ..spec(args.seed.unwrap_or_default())
     };
     let usual_seconds_max = if spec.events.is_empty() { 120 } else { 600 };
-    end_by_itself(Duration::from_secs(args.wall_seconds_max.unwrap_or(usual_seconds_max)));
+    start_watchdog(Duration::from_secs(args.wall_seconds_max.unwrap_or(usual_seconds_max)));
     let outcome = run(&spec)?;
     if args.json {
         println!("{}", serde_json::to_string(&outcome)?);

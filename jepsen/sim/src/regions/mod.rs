@@ -1,5 +1,6 @@
-//! Several regions in one thread: a cluster each, linked with each other, while the lines between them are cut and
-//! leaders and whole regions die. In the end every replica of every region has everything once, in order (GEO-1 to GEO-3).
+//! Simulates several linked regions on one thread, while links are cut and leaders and whole regions die.
+//!
+//! In the end every replica of every region must have every message once and in order (GEO-1 to GEO-3).
 
 mod nemesis;
 mod operated;

@@ -1,4 +1,4 @@
-//! Those who use the regions, and the operator who links them.
+//! The regions' clients, and the operator that links the regions.
 
 use std::sync::Arc;
 use std::time::Duration;

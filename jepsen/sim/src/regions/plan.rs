@@ -1,4 +1,4 @@
-//! What a seed decides of several regions: how they are made, and what goes wrong.
+//! The topology and faults that a seed chooses for a multi-region run.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Waits until everything is everywhere, and reads every replica of every region.
+//! Waits until replication completes, then reads every replica of every region.
 
 use std::time::Duration;
 

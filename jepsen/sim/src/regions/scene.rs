@@ -1,4 +1,4 @@
-//! What every host of a run of regions holds.
+//! The state that all hosts of a multi-region run share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Consumers of one subscription, and the demand that they settle everything once all is healed.
+//! Consumers of one subscription, which must settle every message after healing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

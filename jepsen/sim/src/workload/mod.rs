@@ -1,4 +1,4 @@
-//! The clients of a run, each writing down what it did and saw.
+//! The clients of a run, each recording its operations.
 
 mod consumers;
 mod rescan;

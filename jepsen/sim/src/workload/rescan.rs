@@ -51,23 +51,23 @@ async fn read(scene: &Scene, wires: &Wires, client: &Client, partition: u32, nod
     }
 }
 
-/// Where a replica stands: its end and the head of its chain.
-type Standing = Result<(u64, Vec<u8>), String>;
+/// A replica's log end and hash chain head.
+type ReplicaState = Result<(u64, Vec<u8>), String>;
 
 async fn converge(scene: &Scene, wires: &Wires, partition: u32) {
     let deadline = Instant::now() + CONVERGED_WITHIN;
     loop {
-        let mut standings: Vec<Standing> = Vec::new();
+        let mut states: Vec<ReplicaState> = Vec::new();
         for node in wires.nodes() {
             let log = log(wires, node, TOPIC, partition, Whose::Replica(node)).await;
-            let standing = |log: GetLogResponse| (log.log_end, log.chain_head.to_vec());
-            standings.push(log.map(standing).map_err(|status| status.message().to_owned()));
+            let state = |log: GetLogResponse| (log.log_end, log.chain_head.to_vec());
+            states.push(log.map(state).map_err(|status| status.message().to_owned()));
         }
-        if standings[0].is_ok() && standings.iter().all(|standing| *standing == standings[0]) {
+        if states[0].is_ok() && states.iter().all(|state| *state == states[0]) {
             return;
         }
         if Instant::now() > deadline {
-            let told: Vec<String> = standings.iter().map(tell).collect();
+            let told: Vec<String> = states.iter().map(describe).collect();
             return scene
                 .course
                 .problem(format!("replicas of partition {partition} did not converge: {}", told.join(", ")));
@@ -76,8 +76,8 @@ async fn converge(scene: &Scene, wires: &Wires, partition: u32) {
     }
 }
 
-fn tell(standing: &Standing) -> String {
-    match standing {
+fn describe(state: &ReplicaState) -> String {
+    match state {
         Ok((end, _)) => format!("end {end}"),
         Err(why) => why.clone(),
     }

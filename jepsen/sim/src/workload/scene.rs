@@ -1,4 +1,4 @@
-//! What every host of a run holds: the plan, the stage of the run, what the clients share, what went wrong.
+//! The state that all hosts of a run share: the plan, the stage, the clients' state and the problems found.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

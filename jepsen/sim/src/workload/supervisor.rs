@@ -1,4 +1,4 @@
-//! Looks after a run: makes the topic, demands liveness once everything is healed, and has the replicas read.
+//! Drives a run: creates the topic, checks liveness after healing, and has the replicas read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub(crate) async fn supervise(scene: Arc<Scene>) -> turmoil::Result {
     if let Some(consumers) = &scene.consumers
         && let Err(why) = consumers.finish(&wires, &scene.chance("settled")).await
     {
-        scene.course.problem(format!("what is published is not settled: {why:#}"));
+        scene.course.problem(format!("published messages were not settled: {why:#}"));
     }
     rescan::rescan(&scene, &wires).await;
     scene.enter(Stage::Done);
@@ -91,7 +91,7 @@ async fn serve_again(scene: &Scene, wires: &Wires) {
     for partition in 0..scene.plan.partitions {
         if let Err(why) = publish_one(scene, wires, partition).await {
             scene.course.problem(format!(
-                "partition {partition} took no message within {SERVES_WITHIN:?} after heal: {why}"
+                "partition {partition} accepted no message within {SERVES_WITHIN:?} after heal: {why}"
             ));
         }
         for node in wires.nodes() {
@@ -100,7 +100,7 @@ async fn serve_again(scene: &Scene, wires: &Wires) {
                 if Instant::now() > deadline {
                     let (name, why) = (wires.name(node), status.message());
                     scene.course.problem(format!(
-                        "{name} confirmed no end of partition {partition} after heal: {why}"
+                        "{name} did not confirm the end of partition {partition} after heal: {why}"
                     ));
                     break;
                 }

@@ -1,4 +1,4 @@
-//! A host's connections to the nodes, as clients want them: raw channels, and clients of the SDK.
+//! A host's connections to the nodes, as raw channels and as SDK clients.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The end of a run: everything is consumed, and the dead letters are read.
+//! Ends a run by consuming every remaining message and reading the dead letters.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What one consumer has in hand, and how it writes down what it says about it.
+//! Tracks the messages that one consumer holds, and records its responses to them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A consumer's life, again and again under new names.
+//! Runs one consumer from joining to leaving, repeatedly under new names.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const IN_HAND_MAX: usize = 256;
 /// How often a consumer that gets nothing looks around.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Longer than any fault of a run.
-const FAREWELL_MAX: Duration = Duration::from_secs(60);
+const CLOSE_MAX: Duration = Duration::from_secs(60);
 
 /// Consumes until the work is over, as one consumer after the other.
 pub async fn consume(
@@ -89,7 +89,7 @@ async fn live(
             break;
         }
         if over && draining.is_none() {
-            draining = Some((consumer.drain(), Instant::now() + FAREWELL_MAX));
+            draining = Some((consumer.drain(), Instant::now() + CLOSE_MAX));
         }
         if draining.as_ref().is_some_and(|(_, by)| *by <= Instant::now()) {
             break;
@@ -135,7 +135,7 @@ async fn leave(
     let how = if left { Parting::Left } else { Parting::Cut };
     let call = Part { topic, subscription, consumer: name, how, gone: None };
     let pending = scene.recorder.invoke_since(scene.number(), call, since);
-    let _ = tokio::time::timeout(FAREWELL_MAX, consumer.close()).await;
+    let _ = tokio::time::timeout(CLOSE_MAX, consumer.close()).await;
     hand.finish().await;
     pending.ok(Done {});
 }

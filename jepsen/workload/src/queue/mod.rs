@@ -1,9 +1,8 @@
-//! Consumers of one subscription: they are given messages, ack, refuse, hesitate, come and go, and write all of it
-//! down, so that the SUB checkers can judge a run.
+//! Consumers of one subscription that receive, ack, nack, stall, join and leave, recorded for the SUB checkers.
 //!
-//! They work through the consumer of the SDK, which hides broken streams from them. So the histories say only what an
-//! application can know: an ack that ended in an error is of unknown outcome, a message is lost when the SDK says so, and
-//! a consumer counts as gone from when its node was last heard.
+//! They use the SDK's consumer, which hides broken streams, so a history has only what an application can know. An ack
+//! that returned an error has an unknown outcome, a message is lost when the SDK reports it lost, and a consumer counts
+//! as gone from its last contact with its node.
 
 mod drain;
 mod hand;

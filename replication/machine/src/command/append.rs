@@ -1,7 +1,9 @@
-//! The append entry: a table of fixed rows in front, so that one batch is found without reading the others.
+//! The encoding of an append entry.
 //!
-//! After the prefix, little-endian: stamp u64, number of batches u32, then for each batch a row of
-//! end u32 (from the first batch's first byte), leaf 32 bytes, opened-at u64; then the batches, verbatim.
+//! A table of fixed-size rows comes first, so that one batch can be found without reading the others.
+//!
+//! After the prefix, in little-endian: timestamp u64, batch count u32, and for each batch a row of end u32 (relative to
+//! the first batch), leaf hash 32 bytes and opened-at u64. The batches follow verbatim.
 
 use bytes::Bytes;
 use meridian_model::{Leaf, UnixMs};
@@ -20,19 +22,19 @@ pub fn leaf(batch: &[u8]) -> [u8; 32] {
     Leaf::of(batch).0
 }
 
-/// One producer batch on its way into the log.
+/// A producer batch to append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendItem {
     /// The whole batch, verbatim.
     pub batch: Bytes,
     /// [`leaf`] of the batch.
     pub leaf: [u8; 32],
-    /// When the producer was opened, by the token that opening returned. Matters only at sequence 0.
+    /// When the producer was opened, according to its token. Used only at sequence 0.
     pub opened_at: UnixMs,
 }
 
 impl AppendItem {
-    /// An item with its leaf computed: one pass of BLAKE3 over the batch.
+    /// Creates an item and computes its leaf hash, in one BLAKE3 pass over the batch.
     pub fn new(batch: Bytes, opened_at: UnixMs) -> Self {
         let leaf = leaf(&batch);
         Self { batch, leaf, opened_at }
@@ -72,7 +74,8 @@ pub(super) fn decode(entry: &Bytes) -> Result<PartitionCommand, CommandError> {
     Ok(PartitionCommand::Append { stamp: table.stamp, items })
 }
 
-/// Batch number `position` of an encoded append, ingest or relocation: a slice of `entry`, found without reading the others.
+/// Batch number `position` of an encoded append, ingest or relocation: a slice of `entry`, found without reading the
+/// others.
 pub fn append_batch_at(entry: &Bytes, position: u32) -> Result<Bytes, CommandError> {
     if ingest::is_ingest(entry) {
         return IngestTable::of(entry)?.batch(position);
@@ -102,7 +105,7 @@ pub fn append_batches(entry: &Bytes) -> Result<Vec<Bytes>, CommandError> {
     }
 }
 
-/// The front of an append whose rows are known to lie within the entry.
+/// The header of an append entry, whose table is known to lie within the entry.
 struct Table<'a> {
     entry: &'a Bytes,
     stamp: UnixMs,

@@ -1,9 +1,10 @@
-//! The ingest entry: one frame of another region. In front a table of fixed rows, so that one batch is found without
-//! reading the others, then what the frame says about offsets, then its batches, verbatim.
+//! The encoding of an ingest entry, which holds one frame from another region.
 //!
-//! After the prefix, little-endian: stamp u64, upstream (length u8, name), bytes of the account u32, number of batches
-//! u32, then for each batch a row of end u32 (from the first batch's first byte) and leaf 32 bytes, then the account
-//! (`geo/protocol`, the frame without its batches), then the batches.
+//! A table of fixed-size rows comes first, so that one batch can be found without reading the others.
+//!
+//! After the prefix, in little-endian: timestamp u64, upstream (length u8, name), account length u32, batch count u32,
+//! and for each batch a row of end u32 (relative to the first batch) and leaf hash 32 bytes. Then follow the account
+//! (the frame without its batches, see `geo/protocol`) and the batches, verbatim.
 
 use bytes::Bytes;
 use meridian_geo_protocol::frame::Shipped;
@@ -16,7 +17,7 @@ use crate::wire::Reader;
 
 const ROW_BYTES: usize = 4 + 32;
 
-/// What follows the stamp.
+/// Encodes the fields after the timestamp.
 pub(super) fn encode(upstream: &Region, verified: &Verified, out: &mut Vec<u8>) {
     let frame = verified.frame();
     let batches = || {
@@ -54,15 +55,15 @@ pub(super) fn decode(entry: &Bytes) -> Result<PartitionCommand, CommandError> {
     for (shipped, position) in shipped(&frame).zip(0..) {
         end += shipped.batch.bytes().len();
         if position >= table.count || table.row(position)?.0 != end {
-            return Err(CommandError::Malformed("the table and the account of a frame differ"));
+            return Err(CommandError::Malformed("the batch table does not match the frame's metadata"));
         }
     }
     let frame = Verified::trust(frame, leaves)
-        .ok_or(CommandError::Malformed("not as many leaves as the frame has batches"))?;
+        .ok_or(CommandError::Malformed("the number of leaf hashes differs from the number of batches"))?;
     Ok(OriginCommand::Ingest { stamp: table.stamp, upstream: table.upstream, frame }.into())
 }
 
-/// Every batch of an ingest with all that its frame says of it, in the order of their positions: what a relay ships on.
+/// Returns the batches of an ingest entry in order, with the frame metadata that a relay needs to forward them.
 pub fn ingested(entry: &Bytes) -> Result<Vec<Shipped>, CommandError> {
     let frame = IngestTable::of(entry)?.frame()?;
     Ok(shipped(&frame).cloned().collect())
@@ -80,7 +81,7 @@ fn shipped(frame: &Frame) -> impl Iterator<Item = &Shipped> {
     })
 }
 
-/// The front of an ingest, of which table and account are known to lie within the entry.
+/// The header of an ingest entry, whose table and account are known to lie within the entry.
 pub(super) struct IngestTable<'a> {
     entry: &'a Bytes,
     stamp: UnixMs,
@@ -123,7 +124,7 @@ impl<'a> IngestTable<'a> {
         Ok(self.entry.slice(self.batches_at + start..self.batches_at + end))
     }
 
-    /// Where the batch at `position` ends, from the first one's first byte, and what it hashes to.
+    /// The end of the batch at `position`, relative to the first batch, and its leaf hash.
     fn row(&self, position: u32) -> Result<(usize, Leaf), CommandError> {
         if position >= self.count {
             return Err(CommandError::Position { position, count: self.count });
@@ -136,6 +137,6 @@ impl<'a> IngestTable<'a> {
     fn frame(&self) -> Result<Frame, CommandError> {
         let account = &self.entry[self.account_at..self.batches_at];
         Frame::decode_account(account, self.entry.slice(self.batches_at..))
-            .map_err(|_| CommandError::Malformed("no frame"))
+            .map_err(|_| CommandError::Malformed("the frame does not decode"))
     }
 }

@@ -1,6 +1,6 @@
 //! The payload of a normal Raft entry: `[format version][machine][kind]`, then the command.
 //!
-//! What this build does not know is an error, never skipped: a replica that cannot apply an entry stops.
+//! An unknown command is an error and is never skipped: a replica that cannot apply an entry stops.
 
 mod append;
 mod ingest;
@@ -34,17 +34,17 @@ pub(crate) const PREFIX_BYTES: usize = 3;
 const MACHINE_PARTITION: u8 = 0;
 const MACHINE_CONTROL: u8 = 1;
 
-/// A command to one of the machines.
+/// A command to one of the state machines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// To a partition.
+    /// A command to a partition.
     Partition(PartitionCommand),
-    /// To the control group.
+    /// A command to the control group.
     Control(ControlCommand),
 }
 
 impl Command {
-    /// The bytes of the entry, in one piece. Batches are copied once, here.
+    /// Encodes the entry into one buffer. This is the one place where batches are copied.
     pub fn encode(&self) -> Bytes {
         match self {
             Command::Partition(command) => command.encode(),
@@ -52,7 +52,7 @@ impl Command {
         }
     }
 
-    /// Reads an entry. Batches are slices of `entry`: nothing of them is copied or checked.
+    /// Decodes an entry. Batches are slices of `entry`, and are neither copied nor verified.
     pub fn decode(entry: Bytes) -> Result<Command, CommandError> {
         let &[version, machine, kind] = entry.first_chunk::<PREFIX_BYTES>().ok_or(CommandError::Truncated)?;
         if version != FORMAT_VERSION {
@@ -106,20 +106,20 @@ pub(crate) fn control_prefix(kind: u8) -> [u8; PREFIX_BYTES] {
     [FORMAT_VERSION, MACHINE_CONTROL, kind]
 }
 
-/// Why bytes are not a command of this build. Not retryable: the replica must stop before this entry.
+/// A failure to decode a command. Not retryable: the replica must stop before this entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// The entry ends before its fields do, or goes on after them.
-    #[error("the entry is cut short or has bytes left over")]
+    /// The entry is too short, or has trailing bytes.
+    #[error("the entry is truncated or has trailing bytes")]
     Truncated,
     /// Written by a newer build.
-    #[error("command format {0} is not known to this build")]
+    #[error("command format {0} is not supported by this build")]
     Version(u8),
-    /// Neither a partition's nor the control group's.
-    #[error("machine {0} is not known to this build")]
+    /// The machine byte names neither a partition nor the control group.
+    #[error("state machine {0} is not supported by this build")]
     Machine(u8),
     /// A command of a newer feature level.
-    #[error("command kind {kind} is not known to this build")]
+    #[error("command kind {kind} is not supported by this build")]
     Kind {
         /// The kind byte.
         kind: u8,
@@ -131,11 +131,11 @@ pub enum CommandError {
     #[error("the entry holds no batches")]
     NotAppend,
     /// The entry holds fewer batches.
-    #[error("the entry holds {count} batches, batch {position} was asked for")]
+    #[error("batch {position} was requested, but the entry holds only {count} batches")]
     Position {
-        /// Asked for, from 0.
+        /// The requested position, from 0.
         position: u32,
-        /// Held.
+        /// The number of batches in the entry.
         count: u32,
     },
 }

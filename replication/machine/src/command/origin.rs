@@ -1,4 +1,4 @@
-//! What can be asked of a partition about other regions: where its messages go, whose it takes, and to take some.
+//! Partition commands for geo-replication: region settings, origin logs and ingestion.
 
 use meridian_geo_protocol::{RouteEpoch, Verified};
 use meridian_model::{LogId, Region, Stamp, UnixMs};
@@ -12,58 +12,58 @@ const KIND_REROUTE: u8 = 34;
 pub(super) const KIND_CLOSE_ORIGIN: u8 = 35;
 pub(super) const KIND_INGEST: u8 = 36;
 
-/// A command about other regions. Each carries the leader's stamp.
+/// A geo-replication command. Each carries the leader's timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OriginCommand {
     /// The namespace's regions changed.
     SetRegions {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// The control index of the change: an older one than that in force is refused.
+        /// The control index of the change. A change older than the current one is refused.
         control_index: u64,
-        /// The region that this partition is in. The first one stays.
+        /// The partition's region. Once set, it does not change.
         here: Region,
-        /// What batches are stamped with from now on. `None`: they are not, and go nowhere.
+        /// The region sets to stamp on later batches. With `None`, batches are not stamped and not replicated.
         replicated: Option<Stamp>,
     },
-    /// Lets another region's log in, or in again.
+    /// Opens or reopens another region's log for ingestion.
     OpenOrigin {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// Whose messages.
+        /// The origin log.
         log: LogId,
-        /// The region whose log it is.
+        /// The region that owns the log.
         origin: Region,
-        /// Who may ship.
+        /// The region that may send frames of the log.
         upstream: Region,
-        /// Under which route.
+        /// The route epoch.
         epoch: RouteEpoch,
     },
-    /// Another region ships the log from now on.
+    /// Changes the region that sends the log.
     Reroute {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// Whose messages.
+        /// The origin log.
         log: LogId,
-        /// Who may ship.
+        /// The region that may send frames of the log.
         upstream: Region,
-        /// Under which route.
+        /// The route epoch.
         epoch: RouteEpoch,
     },
-    /// Lets a log in no longer.
+    /// Closes an origin log for ingestion.
     CloseOrigin {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// Whose messages.
+        /// The origin log.
         log: LogId,
-        /// What is opened under this epoch or an earlier one stays closed.
+        /// The log cannot be reopened under this epoch or an earlier one.
         epoch: RouteEpoch,
     },
-    /// Takes one frame, or nothing of it.
+    /// Ingests one frame atomically.
     Ingest {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// Who shipped it.
+        /// The region that sent the frame.
         upstream: Region,
         /// The frame, whose batches the leader hashed.
         frame: Verified,
@@ -71,7 +71,7 @@ pub enum OriginCommand {
 }
 
 impl OriginCommand {
-    /// The leader's stamp.
+    /// The leader's timestamp.
     pub fn stamp(&self) -> UnixMs {
         match self {
             Self::SetRegions { stamp, .. }
@@ -123,7 +123,7 @@ impl OriginCommand {
         out
     }
 
-    /// Of any kind but an ingest. `reader` stands after the stamp.
+    /// Decodes any kind but an ingest. `reader` is positioned after the timestamp.
     pub(super) fn decode(kind: u8, stamp: UnixMs, reader: &mut Reader<'_>) -> Result<Self, CommandError> {
         Ok(match kind {
             KIND_SET_REGIONS => Self::SetRegions {

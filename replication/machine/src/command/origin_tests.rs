@@ -1,4 +1,4 @@
-//! Commands about other regions survive the wire; anything else is an error, never a panic.
+//! Geo-replication commands round-trip, and malformed input is an error, never a panic.
 
 use bytes::Bytes;
 use meridian_geo_protocol::frame::Shipped;

@@ -1,4 +1,4 @@
-//! What can be asked of a partition.
+//! The commands of a partition's state machine.
 
 use bytes::Bytes;
 use meridian_model::topology::{DeliveryPolicy, Retention};
@@ -22,91 +22,92 @@ const KIND_FENCE: u8 = 2;
 const KIND_SET_POLICY: u8 = 3;
 const KIND_TRIM: u8 = 4;
 const KIND_SEAL: u8 = 5;
-/// A policy that says something about delivery. One that does not is written as before there were such.
+/// A policy with delivery settings. A policy without them uses `KIND_SET_POLICY`.
 const KIND_SET_POLICY_DELIVERY: u8 = 15;
 const KIND_RENEW: u8 = 44;
 
-/// A command to one partition. Each carries the leader's stamp.
+/// A command to one partition. Each carries the leader's timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartitionCommand {
-    /// Store batches, each on its own: one may be stored and the next refused.
+    /// Appends batches. Each is accepted or refused on its own.
     Append {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
         /// The batches, in the order in which they get offsets.
         items: Vec<AppendItem>,
     },
-    /// A named producer was opened: earlier epochs write no more.
+    /// Fences the earlier epochs of a named producer.
     Fence {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// Who was opened.
+        /// The producer.
         producer: ProducerId,
-        /// The epoch that opening returned.
+        /// The producer's new epoch.
         epoch: u32,
     },
     /// The topic's settings changed.
     SetPolicy {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// The control index of the change: an older one than that in force is refused.
+        /// The control index of the change. A change older than the current one is refused.
         control_index: u64,
         /// The complete policy.
         policy: PartitionPolicy,
     },
-    /// Remove old segments and forget old producers. Nothing goes that a subscription waits for; as nobody looked
-    /// where the delayed messages are for which one waits, no segment with delayed messages goes at all.
+    /// Removes old segments and forgets old producers. Messages that a subscription still needs are kept. The command
+    /// has no information about pending delayed messages, so while any is pending, all segments with delayed messages
+    /// are kept.
     Trim {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// Messages appended before this may go.
+        /// Messages appended before this time may be removed.
         before: Option<UnixMs>,
-        /// The oldest messages may go while this many bytes of stored batches stay.
+        /// The oldest messages may be removed as long as this many bytes of batches remain.
         keep_bytes: Option<u64>,
-        /// Producers that made up their name and sent nothing since may be forgotten. The machine never
-        /// forgets one whose token could still be accepted, whatever is asked.
+        /// Unnamed producers that have been idle since this time may be forgotten. A producer whose token could still
+        /// be accepted is never forgotten.
         forget_producers_before: Option<UnixMs>,
     },
-    /// The topic is being deleted: nothing more is stored.
+    /// Seals the partition of a topic that is being deleted. Nothing more is appended.
     Seal {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
         /// The control index of the deletion.
         control_index: u64,
     },
-    /// About subscriptions.
+    /// A subscription command.
     Subscription(SubscriptionCommand),
-    /// About other regions.
+    /// A geo-replication command.
     Origin(OriginCommand),
-    /// Batches that subscriptions still wait for stand here a second time, under their old offsets, so that a trim may
-    /// take the segment they were appended to.
+    /// Writes batches that subscriptions still need to the log again, under their old offsets, so that a trim can
+    /// remove their original segment.
     Relocate {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// The batches, as the log has them.
+        /// The batches, as stored in the log.
         items: Vec<RelocateItem>,
     },
-    /// About subscriptions that regions share.
+    /// A command for replicated subscriptions.
     Sharing(SharingCommand),
-    /// A part of the past is given up: what is published from here on belongs to a log of its own.
+    /// Starts a new origin log for later messages, after part of the partition's history was lost.
     Renew {
-        /// The leader's stamp, or zero where nobody leads.
+        /// The leader's timestamp, or zero if there is no leader.
         stamp: UnixMs,
-        /// A log that nothing belongs to yet.
+        /// A new, unused log id.
         log: LogId,
     },
 }
 
-/// What a partition knows of its topic's settings.
+/// The topic settings that a partition applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionPolicy {
-    /// What is kept.
+    /// The retention limits.
     pub retention: Retention,
     /// Entry bytes after which a segment is closed.
     pub segment_bytes: u64,
     /// Entries after which a segment is closed.
     pub segment_entries: u64,
-    /// When messages are delivered.
+    /// The delay and expiry settings.
     pub delivery: DeliveryPolicy,
 }
 
@@ -122,7 +123,7 @@ impl Default for PartitionPolicy {
 }
 
 impl PartitionPolicy {
-    /// 34 bytes: all but what it says about delivery.
+    /// Writes everything but the delivery settings, in 34 bytes.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         put_option_u64(out, self.retention.age_ms);
         put_option_u64(out, self.retention.bytes);
@@ -139,13 +140,13 @@ impl PartitionPolicy {
         })
     }
 
-    /// 18 bytes: what it says about delivery.
+    /// Writes the delivery settings, in 18 bytes.
     pub(crate) fn write_delivery(&self, out: &mut Vec<u8>) {
         put_option_u64(out, self.delivery.delay_ms_max);
         put_option_u64(out, self.delivery.ttl_ms);
     }
 
-    /// Never as by default: that is not written.
+    /// Rejects the default settings, which are never written.
     pub(crate) fn read_delivery(reader: &mut Reader<'_>) -> Result<DeliveryPolicy, OutOfBytes> {
         let delivery = DeliveryPolicy { delay_ms_max: reader.option_u64()?, ttl_ms: reader.option_u64()? };
         Some(delivery).filter(|delivery| *delivery != DeliveryPolicy::default()).ok_or(OutOfBytes)
@@ -157,7 +158,7 @@ impl PartitionPolicy {
 }
 
 impl PartitionCommand {
-    /// The leader's stamp.
+    /// The leader's timestamp.
     pub fn stamp(&self) -> UnixMs {
         match self {
             PartitionCommand::Append { stamp, .. }

@@ -1,9 +1,8 @@
-//! The entry that carries batches up the log: a table of fixed rows in front, as an append has one, then the batches,
-//! verbatim.
+//! The encoding of a relocation entry, which rewrites batches at the end of the log.
 //!
-//! After the prefix, little-endian: stamp u64, number of batches u32, then for each batch a row of end u32 (from the
-//! first batch's first byte), base offset u64, appended-at u64, the number of the foreign log it is from u32 (0: none) and
-//! the offset there u64; then the batches.
+//! After the prefix, in little-endian: timestamp u64, batch count u32, and for each batch a row of end u32 (relative to
+//! the first batch), base offset u64, appended-at u64, origin log number u32 (0 for none) and origin offset u64. The
+//! batches follow verbatim.
 
 use bytes::Bytes;
 use meridian_model::{Offset, UnixMs};
@@ -15,14 +14,14 @@ pub(super) const KIND_RELOCATE: u8 = 17;
 const ROW_BYTES: usize = 4 + 8 + 8 + 4 + 8;
 const TABLE_AT: usize = PREFIX_BYTES + 8 + 4;
 
-/// A batch that is to outlive its segment.
+/// A batch that must outlive its segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RelocateItem {
     /// The offset of its first message, which it keeps.
     pub base: Offset,
-    /// When it was appended, which stays too.
+    /// The original append time.
     pub appended_at: UnixMs,
-    /// The number of the foreign log that it is from, and the offset there of its first message.
+    /// The number of its origin log and its base offset there, if it came from another region.
     pub origin: Option<(u32, Offset)>,
     /// The whole batch, verbatim.
     pub batch: Bytes,
@@ -57,7 +56,7 @@ pub(super) fn decode(entry: &Bytes) -> Result<PartitionCommand, CommandError> {
     }
 }
 
-/// Logs are numbered from 1 on. 12 bytes.
+/// Writes 12 bytes. Logs are numbered from 1, so 0 means none.
 pub(crate) fn put_origin(out: &mut Vec<u8>, origin: Option<(u32, Offset)>) {
     let (number, offset) = origin.unwrap_or_default();
     out.extend_from_slice(&number.to_le_bytes());
@@ -76,7 +75,7 @@ pub(super) fn is_relocation(entry: &Bytes) -> bool {
     entry.starts_with(&partition_prefix(KIND_RELOCATE))
 }
 
-/// The front of a relocation whose rows are known to lie within the entry.
+/// The header of a relocation entry, whose table is known to lie within the entry.
 pub(super) struct RelocateTable<'a> {
     entry: &'a Bytes,
     stamp: UnixMs,

@@ -1,4 +1,4 @@
-//! The rules of a subscription in bytes: the same in a command and in a row. 31 bytes.
+//! The 31-byte encoding of a subscription's rules, used in both commands and rows.
 
 use meridian_model::subscription::{Backoff, SubscriptionKind, SubscriptionRules};
 

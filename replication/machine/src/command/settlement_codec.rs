@@ -1,4 +1,4 @@
-//! A part of a settle command in bytes: its epochs, then each list with its length in front.
+//! The encoding of one part of a settle command: its epochs, then length-prefixed lists.
 
 use meridian_model::subscription::{DeadLetter, DelayedRange, DelayedSettlement, Nack, Settlement};
 use meridian_model::{LogId, Offset, OffsetRange, SubscriptionId, UnixMs};
@@ -7,7 +7,7 @@ use super::SettlePart;
 use super::subscription_codec::{put_place, put_u64, read_place};
 use crate::wire::{OutOfBytes, Reader, put_flag, put_list, put_option_u64};
 
-/// A part that decides nothing: two ids, two options, nine empty lists, and the absent floor.
+/// The size of an empty part: two ids, two options, nine empty lists, and the absent floor.
 pub(super) const PART_BYTES_MIN: usize = 8 + 8 + 9 + 9 + 9 * 4 + 1 + 16;
 
 pub(super) fn write_part(out: &mut Vec<u8>, part: &SettlePart) {
@@ -71,7 +71,7 @@ fn put_range(out: &mut Vec<u8>, range: &OffsetRange) {
     put_u64(out, range.to.0);
 }
 
-/// One that ends before it begins is none.
+/// Rejects an inverted range.
 fn read_range(reader: &mut Reader<'_>) -> Result<OffsetRange, OutOfBytes> {
     let (from, to) = (Offset(reader.u64()?), Offset(reader.u64()?));
     if to < from {

@@ -1,9 +1,9 @@
-//! What can be asked of a partition about subscriptions that regions share: their acks count in every region.
+//! Partition commands for replicated subscriptions, whose acks count in every region.
 //!
-//! Offsets of a partition mean nothing elsewhere, so acks are named by the log in which a message was published, and the
-//! offset there. The machine cannot read where which batch lies: whoever proposes has read it, and is believed.
+//! Local offsets mean nothing in another region, so an ack names the message's origin log and its offset there. The
+//! state machine cannot read the index, so the proposer does this translation and is trusted.
 
-use meridian_geo_protocol::{AckSet, Told};
+use meridian_geo_protocol::{AckSet, AckUpdate};
 use meridian_model::{Region, SubscriptionId, UnixMs};
 
 use super::subscription_codec::{put_start, put_u64, read_start};
@@ -15,52 +15,53 @@ const KIND_ACKED: u8 = 41;
 const KIND_BEGIN_EPOCH: u8 = 42;
 pub(super) const KIND_JOIN_ACKS: u8 = 43;
 
-/// A command about subscriptions that regions share. Each carries the leader's stamp.
+/// A command for replicated subscriptions. Each carries the leader's timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SharingCommand {
-    /// As [`SubscriptionCommand::SetSubscription`], for one that regions share.
+    /// Like [`SubscriptionCommand::SetSubscription`], for a replicated subscription.
     SetShared {
-        /// The region that this partition is in. The first one stays.
+        /// The partition's region. Once set, it does not change.
         here: Region,
-        /// Where it was born, and is new: what is settled from the beginning. Means something only where it begins at
-        /// an offset; otherwise the partition knows. `None`: it was born elsewhere, and waits to hear of it.
+        /// For a new subscription created in this region: what counts as settled from the start. Used only if it starts
+        /// at an offset; otherwise the partition derives it. `None` if it was created elsewhere and waits for that
+        /// region's state.
         born: Option<AckSet>,
-        /// The subscription.
+        /// The nested `SetSubscription` command.
         set: SubscriptionCommand,
     },
-    /// As [`SubscriptionCommand::Settle`] or [`SubscriptionCommand::Moved`], with what is acked by it, for other regions:
+    /// Like [`SubscriptionCommand::Settle`] or [`SubscriptionCommand::Moved`], with the acks to send to other regions:
     /// one set for each part.
     Acked {
-        /// What consumers acked, or what arrived as a dead letter. Never what expired, was passed, or was dropped.
+        /// Messages that were acked or dead-lettered. Never those that expired, were passed over, or were dropped.
         acks: Vec<AckSet>,
-        /// The command.
+        /// The nested command.
         of: SubscriptionCommand,
     },
-    /// This region becomes the active one, or stays it, under a higher epoch.
+    /// Makes this region the active one under a higher epoch.
     BeginEpoch {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
         /// The subscription.
         id: SubscriptionId,
-        /// The counter of the epoch will be above this one.
+        /// The new epoch's counter will be above this value.
         above: u64,
-        /// Where it goes on, and what is settled then. The second is looked at only for an offset. `None`: as it stands.
-        /// Only the active region seeks.
+        /// The new position and what counts as settled there; the set is used only for an offset. `None` keeps the
+        /// position. Only the active region can seek.
         seek: Option<(StartAt, AckSet)>,
     },
-    /// What another region told.
+    /// Merges ack state from another region.
     JoinAcks {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
         /// The subscription.
         id: SubscriptionId,
-        /// All that it knows, or a part.
-        told: Told,
+        /// The other region's ack state, whole or in part.
+        told: AckUpdate,
     },
 }
 
 impl SharingCommand {
-    /// The leader's stamp.
+    /// The leader's timestamp.
     pub fn stamp(&self) -> UnixMs {
         match self {
             Self::SetShared { set: of, .. } | Self::Acked { of, .. } => of.stamp(),
@@ -77,7 +78,7 @@ impl SharingCommand {
         }
     }
 
-    /// After the stamp; a command that is carried along comes last, as its kind and what follows its own stamp.
+    /// A nested command is encoded last, as its kind byte and the fields after its own timestamp.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(128);
         out.extend_from_slice(&partition_prefix(self.kind()));
@@ -110,7 +111,7 @@ impl SharingCommand {
         out
     }
 
-    /// `reader` stands after the stamp.
+    /// `reader` is positioned after the timestamp.
     pub(super) fn decode(kind: u8, stamp: UnixMs, reader: &mut Reader<'_>) -> Result<Self, CommandError> {
         Ok(match kind {
             KIND_SET_SHARED => {
@@ -119,7 +120,7 @@ impl SharingCommand {
                 let set = read_command(stamp, reader)?;
                 match set {
                     SubscriptionCommand::SetSubscription { .. } => Self::SetShared { here, born, set },
-                    _ => return Err(CommandError::Malformed("it sets no subscription")),
+                    _ => return Err(CommandError::Malformed("the nested command is not SetSubscription")),
                 }
             }
             KIND_ACKED => {
@@ -128,10 +129,16 @@ impl SharingCommand {
                 let parts = match &of {
                     SubscriptionCommand::Settle { parts, .. } => parts.len(),
                     SubscriptionCommand::Moved { .. } => 1,
-                    _ => return Err(CommandError::Malformed("nothing is acked by it")),
+                    _ => {
+                        return Err(CommandError::Malformed(
+                            "the nested command is neither Settle nor Moved",
+                        ));
+                    }
                 };
                 if parts != acks.len() {
-                    return Err(CommandError::Malformed("not one set of acks for each part"));
+                    return Err(CommandError::Malformed(
+                        "the number of ack sets differs from the number of parts",
+                    ));
                 }
                 Self::Acked { acks, of }
             }
@@ -146,7 +153,7 @@ impl SharingCommand {
             KIND_JOIN_ACKS => Self::JoinAcks {
                 stamp,
                 id: SubscriptionId(reader.u64()?),
-                told: reader.take(|rest| Told::decode(std::mem::take(rest)).ok())?,
+                told: reader.take(|rest| AckUpdate::decode(std::mem::take(rest)).ok())?,
             },
             _ => return Err(CommandError::Kind { kind }),
         })

@@ -1,162 +1,163 @@
-//! What can be asked of a partition about its subscriptions.
+//! Partition commands for subscriptions.
 
 use meridian_model::subscription::{Settlement, SubscriptionRules};
 use meridian_model::{ConsumerId, LogId, Offset, Place, SubscriptionId, UnixMs};
 
-/// A command about subscriptions. Each carries the leader's stamp.
+/// A subscription command. Each carries the leader's timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SubscriptionCommand {
-    /// The subscription exists, with these rules: complete desired state.
+    /// Creates or updates a subscription. The command carries the complete desired state.
     SetSubscription {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// The control index of the state: an older one than that in force for this id is refused.
+        /// The control index of the change. A change older than the subscription's current one is refused.
         control_index: u64,
         /// The subscription.
         id: SubscriptionId,
         /// Its rules.
         rules: SubscriptionRules,
-        /// Where it begins. Means nothing where it exists already.
+        /// The start position. Ignored if the subscription exists.
         start: StartAt,
     },
-    /// The subscription is gone, with all that is remembered of it.
+    /// Deletes a subscription and all its state.
     DropSubscription {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// The control index of the deletion: an older one than that in force for this id is refused.
+        /// The control index of the change. A change older than the subscription's current one is refused.
         control_index: u64,
         /// The subscription.
         id: SubscriptionId,
     },
-    /// A leader begins to dispatch: earlier leases are void.
+    /// Starts a new dispatch epoch, which voids earlier leases.
     BeginDispatch {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
     },
-    /// A consumer owns the partition for an exclusive or failover subscription, or nobody does.
+    /// Sets or clears the partition's owner for an exclusive or failover subscription.
     Own {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
         /// The subscription.
         id: SubscriptionId,
-        /// Who. `None`: the owner went and nobody follows.
+        /// The new owner, or `None` if the owner left without a successor.
         owner: Option<ConsumerId>,
     },
-    /// What was decided about messages since the last round. Each part is applied as a whole or refused as a whole.
+    /// Applies the acks, nacks, expiries and dead letters since the last round. Each part is applied or refused as a
+    /// whole.
     Settle {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// In the order in which they are applied.
+        /// The parts, in the order in which they are applied.
         parts: Vec<SettlePart>,
     },
-    /// What expired, as the leader found: no consumer is needed for that, nor an owner. A part that says more is taken as one
-    /// of a settlement, unless another region has the consumers: then it may say what they acked there.
+    /// Applies expiries that the leader found, which needs neither a consumer nor an owner. A part with anything else
+    /// is treated as in `Settle`, unless another region is the active one: then it may carry that region's acks.
     Expire {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// In the order in which they are applied.
+        /// The parts, in the order in which they are applied.
         parts: Vec<SettlePart>,
     },
-    /// Go on at another place: what was settled and tried there is forgotten.
+    /// Moves the cursor, and forgets the settled ranges and the attempts.
     Seek {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
         /// The subscription.
         id: SubscriptionId,
-        /// Where to. [`StartAt::Latest`] clears the backlog.
+        /// The new position. [`StartAt::Latest`] clears the backlog.
         to: StartAt,
     },
-    /// Dead letters arrived at their destination.
+    /// Records that dead letters were stored at their destination.
     Moved {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
         /// The subscription.
         id: SubscriptionId,
-        /// Where they arrived.
+        /// The log id of the destination partition.
         destination: LogId,
-        /// Those up to and with this sequence.
+        /// The last stored sequence number, inclusive.
         through_sequence: u64,
     },
-    /// A destination of dead letters no longer exists: its letters are queued for another one, and it is forgotten.
-    /// Proposed only at feature level 2 or higher.
+    /// Requeues the dead letters of a deleted destination for another one, and forgets the old destination. Proposed
+    /// only at feature level 2 or higher.
     Redirect {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
         /// The subscription.
         id: SubscriptionId,
-        /// The history of the deleted partition.
+        /// The log id of the deleted partition.
         from: LogId,
-        /// The history that takes its letters.
+        /// The log id of the new destination.
         to: LogId,
     },
-    /// Rows of delayed batches below the log's start are removed. Any other batch named is left alone.
+    /// Removes the rows of delayed batches below the log's start. Other listed batches are ignored.
     SweepDelayed {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// The first message of each batch, as their rows have it.
+        /// The position of each batch's first message, as in its row.
         batches: Vec<Place>,
     },
-    /// As a trim, and says what the leader read about delayed messages, and whether a backlog may be dropped.
+    /// Like a trim, with the leader's information about delayed messages and the backlog policy.
     TrimBacklog {
-        /// The leader's stamp.
+        /// The leader's timestamp.
         stamp: UnixMs,
-        /// Messages appended before this may go.
+        /// Messages appended before this time may be removed.
         before: Option<UnixMs>,
-        /// The oldest messages may go while this many bytes of stored batches stay.
+        /// The oldest messages may be removed as long as this many bytes of batches remain.
         keep_bytes: Option<u64>,
-        /// Producers that made up their name and sent nothing since may be forgotten.
+        /// Unnamed producers that have been idle since this time may be forgotten.
         forget_producers_before: Option<UnixMs>,
-        /// Up to where no subscription waits for a delayed message. `None`: nobody looked.
+        /// The offset below which no delayed message is pending, or `None` if the leader did not check.
         live_delayed: Option<LiveDelayed>,
-        /// Whether messages that a subscription waits for may go. Dead letters on their way never do.
+        /// Whether messages that a subscription still needs may be removed. Dead letters in flight never are.
         drop_backlog: bool,
-        /// Subscriptions for which nothing stays, whatever becomes of the others: they are not durable. What the leader
-        /// read about delayed messages is not about them.
+        /// The non-durable subscriptions, which never hold back a trim. `live_delayed` does not consider them.
         fleeting: Vec<SubscriptionId>,
     },
 }
 
-/// Where a subscription begins or goes on.
+/// The position at which a subscription starts or resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartAt {
-    /// At the oldest message kept when this is applied.
+    /// The oldest retained message at the time the command is applied.
     Earliest,
-    /// Behind the newest message when this is applied.
+    /// The end of the log at the time the command is applied.
     Latest,
-    /// At this offset; at the oldest message kept, where that is later.
+    /// This offset, or the oldest retained message if that is later.
     Offset {
         /// The offset.
         offset: Offset,
-        /// Delayed messages below that offset, since the log began: the rank in the last row of
-        /// `Table::DelayedByOffset` before it, plus its messages below the offset. Only for counting the backlog.
+        /// The number of delayed messages below the offset since the log began: the rank in the last row of
+        /// `Table::DelayedByOffset` before it, plus that row's messages below the offset. Used only to count the
+        /// backlog.
         delayed_before: u64,
     },
 }
 
-/// What the leader read about delayed messages.
+/// The result of the leader's scan for pending delayed messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LiveDelayed {
-    /// The last entry that had been applied when it began to read.
+    /// The last applied Raft index when the scan began.
     pub as_of: u64,
     /// No subscription waits for a delayed message below this offset. At most the end of the log at `as_of`.
     pub from: Offset,
 }
 
-/// What is decided about one subscription's messages.
+/// The settlement of one subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettlePart {
     /// The subscription.
     pub id: SubscriptionId,
     /// The seek epoch in which the messages were delivered.
     pub seek_epoch: u64,
-    /// The owner's epoch in which they were delivered. Must be there for owned kinds; not looked at for others.
+    /// The owner epoch in which they were delivered. Required for kinds with an owner, and ignored for others.
     pub owner_epoch: Option<u64>,
-    /// What is decided.
+    /// The acks, nacks, expiries and dead letters.
     pub settlement: Settlement,
 }
 
 impl SubscriptionCommand {
-    /// The leader's stamp.
+    /// The leader's timestamp.
     pub fn stamp(&self) -> UnixMs {
         match self {
             Self::SetSubscription { stamp, .. }

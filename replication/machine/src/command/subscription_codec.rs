@@ -1,4 +1,4 @@
-//! The bytes of commands about subscriptions: after the prefix and the stamp, fields in little-endian.
+//! The encoding of subscription commands: the prefix, the timestamp, then little-endian fields.
 
 use meridian_model::subscription::SubscriptionId;
 use meridian_model::{ConsumerId, LogId, Offset, Place, UnixMs};
@@ -16,7 +16,7 @@ const KIND_SEEK: u8 = 11;
 const KIND_MOVED: u8 = 12;
 const KIND_SWEEP_DELAYED: u8 = 13;
 pub(super) const KIND_TRIM_BACKLOG: u8 = 14;
-/// A trim for which some subscriptions are not durable. Where all are, it is written as before there were such.
+/// A trim with non-durable subscriptions. A trim without any uses `KIND_TRIM_BACKLOG`.
 pub(super) const KIND_TRIM_FLEETING: u8 = 16;
 pub(super) const KIND_EXPIRE: u8 = 18;
 pub(super) const KIND_REDIRECT: u8 = 19;
@@ -101,7 +101,7 @@ impl SubscriptionCommand {
         out
     }
 
-    /// `reader` stands after the stamp; `kind` is one of ours.
+    /// `reader` is positioned after the timestamp, and `kind` is that of a subscription command.
     pub(super) fn decode(kind: u8, stamp: UnixMs, reader: &mut Reader<'_>) -> Result<Self, OutOfBytes> {
         Ok(match kind {
             KIND_SET_SUBSCRIPTION => Self::SetSubscription {

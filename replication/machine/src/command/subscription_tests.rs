@@ -1,4 +1,4 @@
-//! Commands about subscriptions survive the wire; anything else is an error, never a panic.
+//! Subscription commands round-trip, and malformed input is an error, never a panic.
 
 use meridian_model::subscription::{
     Backoff, DeadLetter, DelayedRange, DelayedSettlement, Nack, Settlement, SubscriptionKind,
@@ -232,7 +232,7 @@ fn a_range_that_ends_before_it_begins_is_no_command() {
 }
 
 #[test]
-fn a_count_that_the_bytes_cannot_fill_sets_nothing_aside() {
+fn oversized_count_allocates_nothing() {
     let settle = SubscriptionCommand::Settle { stamp: UnixMs(1), parts: vec![] };
     let mut entry = Command::from(settle).encode().to_vec();
     let count = entry.len() - 4;

@@ -1,4 +1,4 @@
-//! Commands survive the wire; anything else is an error, never a panic.
+//! Commands round-trip, and malformed input is an error, never a panic.
 
 use meridian_model::topology::{DeliveryPolicy, NodeAddresses, NodeRecord, Retention};
 use meridian_model::{ClusterId, Incarnation, NodeId, Offset, ProducerId, ReplicaId, TopicName, UnixMs};

@@ -1,4 +1,4 @@
-//! Balance is reached from anywhere, in bounded steps, and nothing moves once it is.
+//! The balancer converges from any placement in bounded steps, and then moves nothing.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,8 @@ use super::*;
 
 const ROUNDS_MAX: usize = 2_000;
 
-fn standing(node: u64, zone: u8) -> Standing {
-    Standing {
+fn info(node: u64, zone: u8) -> BalanceNode {
+    BalanceNode {
         node: NodeId(node),
         zone: format!("zone-{zone}"),
         receives: true,
@@ -20,7 +20,7 @@ fn standing(node: u64, zone: u8) -> Standing {
 }
 
 /// Carries steps out as the region would: what was moving has arrived by the next look.
-fn settle(nodes: &[Standing], placed: &mut Vec<Placed>) -> (usize, usize) {
+fn settle(nodes: &[BalanceNode], placed: &mut Vec<PartitionPlacement>) -> (usize, usize) {
     let (mut copies, mut leaders) = (0, 0);
     for _ in 0..ROUNDS_MAX {
         let steps = next_steps(nodes, placed, 3, 3);
@@ -32,8 +32,8 @@ fn settle(nodes: &[Standing], placed: &mut Vec<Placed>) -> (usize, usize) {
             board.carry_out(step);
             *placed = board.placed;
             match step {
-                Step::Copy { .. } => copies += 1,
-                Step::Leader { .. } => leaders += 1,
+                BalanceStep::Replica { .. } => copies += 1,
+                BalanceStep::Leader { .. } => leaders += 1,
             }
         }
         placed.iter_mut().for_each(|placed| placed.leaving.clear());
@@ -41,23 +41,23 @@ fn settle(nodes: &[Standing], placed: &mut Vec<Placed>) -> (usize, usize) {
     panic!("still moving after {ROUNDS_MAX} rounds: {placed:?}");
 }
 
-fn region() -> impl Strategy<Value = (Vec<Standing>, Vec<Placed>)> {
+fn region() -> impl Strategy<Value = (Vec<BalanceNode>, Vec<PartitionPlacement>)> {
     let nodes = vec((0u8..4, any::<bool>(), prop::bool::weighted(0.2)), 1..9);
     nodes.prop_flat_map(|drawn| {
-        let nodes: Vec<Standing> = (1u64..)
+        let nodes: Vec<BalanceNode> = (1u64..)
             .zip(drawn)
-            .map(|(id, (zone, leads, left))| Standing {
+            .map(|(id, (zone, leads, left))| BalanceNode {
                 receives: !left,
                 must_be_left: left,
                 leads: leads && !left,
-                ..standing(id, zone)
+                ..info(id, zone)
             })
             .collect();
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.node).collect();
         let most = ids.len().min(5);
         let partition = prop::sample::subsequence(ids, 1..=most);
         let placed = vec(partition, 0..40).prop_map(|partitions| {
-            let place = |(group, nodes): (u64, Vec<NodeId>)| Placed {
+            let place = |(group, nodes): (u64, Vec<NodeId>)| PartitionPlacement {
                 group: GroupId(group),
                 leader: nodes[0],
                 nodes,
@@ -98,30 +98,30 @@ proptest! {
 }
 
 /// A group on nodes 1, 2 and 3.
-fn on_three(group: u64, leader: u64) -> Placed {
+fn on_three(group: u64, leader: u64) -> PartitionPlacement {
     let nodes = vec![NodeId(1), NodeId(2), NodeId(3)];
-    Placed { group: GroupId(group), nodes, leader: NodeId(leader), leaving: Vec::new() }
+    PartitionPlacement { group: GroupId(group), nodes, leader: NodeId(leader), leaving: Vec::new() }
 }
 
 #[test]
 fn a_node_that_must_be_left_is_left_first_and_zones_stay_apart() {
-    let mut nodes: Vec<Standing> = (1..=4).map(|id| standing(id, (id % 3) as u8)).collect();
-    nodes[0] = Standing { receives: false, must_be_left: true, leads: false, ..nodes[0].clone() };
+    let mut nodes: Vec<BalanceNode> = (1..=4).map(|id| info(id, (id % 3) as u8)).collect();
+    nodes[0] = BalanceNode { receives: false, must_be_left: true, leads: false, ..nodes[0].clone() };
     let steps = next_steps(&nodes, &[on_three(1, 1), on_three(2, 1)], 10, 10);
-    let copy = |group| Step::Copy { group: GroupId(group), from: NodeId(1), to: NodeId(4) };
+    let copy = |group| BalanceStep::Replica { group: GroupId(group), from: NodeId(1), to: NodeId(4) };
     assert_eq!(steps[..2], [copy(1), copy(2)]);
 }
 
 #[test]
-fn a_copy_that_moves_to_a_node_that_is_lost_goes_elsewhere_though_nothing_else_may_move() {
-    let mut nodes: Vec<Standing> = (1..=6).map(|id| standing(id, id as u8)).collect();
-    nodes[3] = Standing { receives: false, must_be_left: true, leads: false, ..nodes[3].clone() };
+fn move_to_a_lost_node_is_redirected_despite_the_move_limit() {
+    let mut nodes: Vec<BalanceNode> = (1..=6).map(|id| info(id, id as u8)).collect();
+    nodes[3] = BalanceNode { receives: false, must_be_left: true, leads: false, ..nodes[3].clone() };
     let moved = |leaving: &[u64]| {
         let nodes = vec![NodeId(4), NodeId(2), NodeId(3)];
         let leaving = leaving.iter().map(|node| NodeId(*node)).collect();
-        Placed { group: GroupId(1), nodes, leader: NodeId(2), leaving }
+        PartitionPlacement { group: GroupId(1), nodes, leader: NodeId(2), leaving }
     };
-    let to = |to| Step::Copy { group: GroupId(1), from: NodeId(4), to: NodeId(to) };
+    let to = |to| BalanceStep::Replica { group: GroupId(1), from: NodeId(4), to: NodeId(to) };
     assert_eq!(
         next_steps(&nodes, &[moved(&[1])], 0, 0),
         [to(5)],
@@ -133,8 +133,8 @@ fn a_copy_that_moves_to_a_node_that_is_lost_goes_elsewhere_though_nothing_else_m
 
 #[test]
 fn a_new_node_gets_its_share_and_no_more() {
-    let nodes: Vec<Standing> = (1..=4).map(|id| standing(id, id as u8)).collect();
-    let mut placed: Vec<Placed> = (0..12).map(|group| on_three(group, 1 + group % 3)).collect();
+    let nodes: Vec<BalanceNode> = (1..=4).map(|id| info(id, id as u8)).collect();
+    let mut placed: Vec<PartitionPlacement> = (0..12).map(|group| on_three(group, 1 + group % 3)).collect();
     let (copies, _) = settle(&nodes, &mut placed);
     assert_eq!(copies, 9, "36 copies over 4 nodes");
     for node in 1..=4 {
@@ -144,10 +144,10 @@ fn a_new_node_gets_its_share_and_no_more() {
 }
 
 #[test]
-fn a_node_that_may_not_lead_keeps_its_copies_and_leads_nothing() {
-    let mut nodes: Vec<Standing> = (1..=3).map(|id| standing(id, id as u8)).collect();
-    nodes[1] = Standing { receives: false, leads: false, ..nodes[1].clone() };
-    let mut placed: Vec<Placed> = (0..9).map(|group| on_three(group, 1 + group % 3)).collect();
+fn node_that_may_not_lead_keeps_its_replicas_and_leads_nothing() {
+    let mut nodes: Vec<BalanceNode> = (1..=3).map(|id| info(id, id as u8)).collect();
+    nodes[1] = BalanceNode { receives: false, leads: false, ..nodes[1].clone() };
+    let mut placed: Vec<PartitionPlacement> = (0..9).map(|group| on_three(group, 1 + group % 3)).collect();
     let (copies, leaders) = settle(&nodes, &mut placed);
     assert_eq!((copies, leaders), (0, 3));
     assert!(placed.iter().all(|placed| placed.leader != NodeId(2)));

@@ -1,4 +1,4 @@
-//! The bounds of the control machine, which tests make small so that random runs meet every one of them.
+//! The limits of the control state machine, which tests lower so that random runs reach all of them.
 
 use meridian_model::limits;
 

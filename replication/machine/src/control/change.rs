@@ -1,4 +1,4 @@
-//! What can be asked of the control group.
+//! The commands of the control group.
 
 use bytes::Bytes;
 use meridian_geo_protocol::{Leg, RouteEpoch};
@@ -12,356 +12,358 @@ use meridian_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::duty::Duty;
-use super::home::HomeAct;
+use super::home::HomeAction;
+use super::node_state::NodeState;
 use super::subscription::{BeginAt, SubscriptionSettings};
 use crate::command::{CommandError, control_prefix};
 
-/// A change, and the leader's stamp.
+/// A change with the leader's timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ControlCommand {
-    /// The leader's stamp.
+    /// The leader's timestamp.
     pub stamp: UnixMs,
-    /// What is asked.
+    /// The requested change.
     pub change: ControlChange,
 }
 
-/// A change of the region's desired state. A `request_id` that is not empty makes a retry safe: the same
-/// request gets the first reply again. New variants go to the end: the number of a variant is its kind.
+/// A change of the region's desired state. With a non-empty `request_id`, a retry gets the first reply again. Add new
+/// variants at the end: a variant's index is its kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ControlChange {
     /// Form the cluster, with the tenant and namespace `default`.
     Form {
-        /// Drawn by the node that forms it.
+        /// A random id, chosen by the node that forms the cluster.
         cluster: ClusterId,
-        /// What the operator calls it.
+        /// The cluster's name.
         name: String,
-        /// The first nodes, with the copies of the control group that founded it.
+        /// The seed nodes, with their replicas of the control group.
         nodes: Vec<NodeRecord>,
     },
-    /// A node is there: for the first time, again, or with a new disk. Its control replica is minted here.
+    /// Register a node that is new, has restarted, or has a new disk. This allocates its control replica id.
     RegisterNode {
-        /// What it says of itself. `control_replica` is ignored.
+        /// The node's own description. `control_replica` is ignored.
         record: NodeRecord,
     },
     /// Create a tenant.
     CreateTenant {
         /// Its name.
         name: String,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
     /// Delete a tenant without namespaces.
     DeleteTenant {
         /// Its name.
         name: String,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
     /// Create a namespace.
     CreateNamespace {
-        /// Whose it is.
+        /// The tenant.
         tenant: String,
         /// Its name.
         name: String,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
     /// Delete a namespace without topics.
     DeleteNamespace {
-        /// Whose it is.
+        /// The tenant.
         tenant: String,
         /// Its name.
         name: String,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
     /// Create a topic and place its partitions.
     CreateTopic {
         /// Its full name.
         name: TopicName,
-        /// How many partitions.
+        /// The number of partitions.
         partitions: u32,
-        /// Copies of each.
+        /// The replication factor.
         replication: u32,
-        /// What is kept.
+        /// The retention limits.
         retention: Retention,
         /// Randomness for the log ids, drawn by the proposer.
         seed: u128,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
     /// Change a topic's settings.
     UpdateTopic {
         /// Its full name.
         name: TopicName,
-        /// What is kept from now on.
+        /// The new retention limits.
         retention: Retention,
         /// Refuse if the topic has another version.
         expected_version: Option<u64>,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
-    /// Let a topic grow.
+    /// Add partitions to a topic.
     AddPartitions {
         /// Its full name.
         name: TopicName,
-        /// How many partitions it is to have: at least as many as now.
+        /// The new total, which must not be below the current number.
         total: u32,
         /// Randomness for the log ids, drawn by the proposer.
         seed: u128,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
     /// Mark a topic as being deleted. Its partitions are to be sealed.
     DeleteTopic {
         /// Its full name.
         name: TopicName,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
-    /// Remove a topic whose partitions are sealed. Its groups are gone for ever.
+    /// Remove a topic whose partitions are sealed. Its group ids are never reused.
     FinishDelete {
         /// Its full name.
         name: TopicName,
-        /// Refuse if the topic has another version: guards a topic of the same name created since.
+        /// Refuse if the topic has another version. This protects a newer topic of the same name.
         expected_version: Option<u64>,
     },
-    /// Give a producer that chose its name its next epoch.
+    /// Give a named producer its next epoch.
     OpenProducer {
-        /// Where it will write.
+        /// The topic that it publishes to.
         topic: TopicName,
-        /// The name it chose.
+        /// The producer's name.
         name: String,
-        /// Makes a retry safe: the same epoch again.
+        /// The idempotency key: a retry gets the same epoch.
         request_id: String,
     },
-    /// Close a segment of the control group's own log at this entry, and drop what lies before the last one's end.
+    /// Close a segment of the control group's own log at this entry, and drop the entries through the end of the
+    /// previous one.
     TrimLog {
-        /// The Raft index of the last segment's end, 0 where there is none: refused if it is another by now.
+        /// The Raft index at which the last segment ends, or 0 if there is none. Refused if it has changed.
         closed: u64,
     },
-    /// Say what a node is there for.
-    SetDuty {
-        /// Which node.
+    /// Set a node to serving, draining, leaving or fenced.
+    SetNodeState {
+        /// The node.
         node: NodeId,
-        /// Any but `Gone`.
-        duty: Duty,
+        /// Any state but `Gone`.
+        node_state: NodeState,
     },
-    /// Forget a node that was leaving and carries nothing any more.
+    /// Remove a leaving node that has no replicas left.
     ForgetNode {
-        /// Which node.
+        /// The node.
         node: NodeId,
     },
-    /// Place a copy elsewhere, or anew where it is: its data is damaged then. The old one stays until `FinishMove`.
-    MoveCopy {
-        /// Of which partition.
+    /// Move a replica to another node, or rebuild a damaged one on the same node. The old replica stays until
+    /// `FinishMove`.
+    MoveReplica {
+        /// The partition's group.
         group: GroupId,
-        /// The node that gives its copy up.
+        /// The node of the old replica.
         from: NodeId,
-        /// The node that gets one, under a new id.
+        /// The node of the new replica, which gets a new id.
         to: NodeId,
     },
-    /// The group has voted the old copy out.
+    /// Record that the old replica has left the Raft membership.
     FinishMove {
-        /// Of which partition.
+        /// The partition's group.
         group: GroupId,
-        /// The old copy.
+        /// The old replica.
         replica: ReplicaId,
     },
-    /// Say which node should lead a partition.
+    /// Set a partition's preferred leader.
     PreferLeader {
-        /// Which partition.
+        /// The partition's group.
         group: GroupId,
-        /// A node with a copy of it.
+        /// A node that has a replica of the partition.
         node: NodeId,
     },
     /// Create a subscription of a topic.
     CreateSubscription {
-        /// Of which topic.
+        /// The topic.
         topic: TopicName,
         /// Its name within the topic.
         name: String,
-        /// Where it begins.
+        /// The start position.
         begin: BeginAt,
         /// Its settings.
         settings: Box<SubscriptionSettings>,
-        /// Makes a retry safe: the same id again.
+        /// The idempotency key: a retry gets the same subscription id.
         request_id: String,
     },
     /// Change the settings of a subscription. Its kind stays.
     UpdateSubscription {
-        /// Of which topic.
+        /// The topic.
         topic: TopicName,
         /// Its name within the topic.
         name: String,
-        /// From now on.
+        /// The new settings.
         settings: Box<SubscriptionSettings>,
         /// Refuse if the subscription has another version.
         expected_version: Option<u64>,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
-    /// Delete a subscription. A later one of the same name is another one.
+    /// Delete a subscription. A later one of the same name gets a new id.
     DeleteSubscription {
-        /// Of which topic.
+        /// The topic.
         topic: TopicName,
         /// Its name within the topic.
         name: String,
         /// Refuse if the subscription has another version.
         expected_version: Option<u64>,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
-    /// Change all of a topic's settings: what is kept, and when it is delivered.
+    /// Change a topic's retention and delivery settings.
     ConfigureTopic {
         /// Its full name.
         name: TopicName,
-        /// What is kept from now on.
+        /// The new retention limits.
         retention: Retention,
-        /// When messages are delivered from now on.
+        /// The new delay and expiry settings.
         delivery: DeliveryPolicy,
         /// Refuse if the topic has another version.
         expected_version: Option<u64>,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
-    /// Say which region the cluster is. The first name stays.
+    /// Set the name of the cluster's region. It cannot be changed afterwards.
     NameRegion {
         /// Its name.
         region: Region,
     },
-    /// Add a link to another region, or change what is said of it. From where on it ships stays.
+    /// Add or update a link to another region. Its start position cannot be changed.
     PutLink {
         /// The link. Its `version` is ignored.
         link: Box<Link>,
-        /// Refuse if the link has another version; 0: if there is one.
+        /// Refuse if the link has another version. With 0, refuse if the link exists.
         expected_version: Option<u64>,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
     /// Remove a link that no namespace needs.
     RemoveLink {
-        /// To which region.
+        /// The remote region.
         region: Region,
         /// Refuse if the link has another version.
         expected_version: Option<u64>,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
-    /// Say where the messages of a namespace go, and where they may be.
+    /// Set the regions that a namespace replicates to, and its residency rule.
     SetNamespaceRegions {
-        /// Whose namespace.
+        /// The tenant.
         tenant: String,
         /// Its name within the tenant.
         namespace: String,
-        /// Who gets them, this region included.
+        /// The regions that receive its messages, including this one.
         regions: RegionSet,
-        /// Where they may be at all.
+        /// The regions in which its messages may be stored.
         allowed: RegionSet,
-        /// Refuse if what it says has another version; 0: if it says anything.
+        /// Refuse if these settings have another version. With 0, refuse if they were ever set.
         expected_version: Option<u64>,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
-    /// Say by which regions messages go.
+    /// Replace the route table.
     SetRoutes {
-        /// Above the present one.
+        /// The new epoch, which must be above the current one.
         epoch: RouteEpoch,
         /// The whole table.
         legs: Vec<Leg>,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
-    /// Say what holds for the messages of a namespace's topics that say nothing themselves.
+    /// Set the defaults for a namespace's topics.
     SetNamespacePolicy {
-        /// Whose namespace.
+        /// The tenant.
         tenant: String,
         /// Its name within the tenant.
         namespace: String,
-        /// When messages are delivered.
+        /// The default delay and expiry settings.
         delivery: DeliveryPolicy,
-        /// What becomes of a backlog that retention is to remove.
+        /// How retention treats messages that a subscription still needs.
         backlog: BacklogPolicy,
-        /// Refuse if what it says has another version; 0: if it says anything.
+        /// Refuse if these settings have another version. With 0, refuse if they were ever set.
         expected_version: Option<u64>,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
-    /// Say which region is the home of what a tenant shares.
+    /// Change a tenant's home region.
     ActOnHome {
-        /// Which tenant.
+        /// The tenant.
         tenant: String,
-        /// What is to be done.
-        act: HomeAct,
-        /// Makes a retry safe.
+        /// The handover or promotion.
+        act: HomeAction,
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
-    /// Take what another region says of a tenant whose home is elsewhere. Refused where as much is known.
+    /// Apply the metadata of a tenant whose home is another region. Refused unless it is newer than the local state.
     Follow {
-        /// Who says so: whoever the link belongs to.
+        /// The sender: the remote region of the link.
         from: Region,
-        /// What.
+        /// The tenant's shared state.
         told: Box<TenantTold>,
-        /// How many copies new partitions get.
-        copies: u32,
+        /// The replication factor of new partitions.
+        replica_count: u32,
         /// Randomness for the log ids, drawn by the proposer.
         seed: u128,
     },
-    /// Take what another region has, and the home does not know.
+    /// Accept namespaces and topics that another region has and the home does not know.
     TakeOffer {
-        /// Who offers it: whoever the link belongs to.
+        /// The sender: the remote region of the link.
         from: Region,
-        /// What.
+        /// The offered namespaces and topics.
         offer: Box<TenantOffer>,
-        /// How many copies new partitions get.
-        copies: u32,
+        /// The replication factor of new partitions.
+        replica_count: u32,
         /// Randomness for the log ids, drawn by the proposer.
         seed: u128,
     },
-    /// Say what becomes of an orphaned topic.
+    /// Adopt or delete an orphaned topic.
     SettleOrphan {
-        /// Which topic.
+        /// The topic.
         topic: TopicName,
-        /// It is offered to the home; otherwise it is deleted.
+        /// Whether to offer the topic to the home. Otherwise it is deleted.
         adopt: bool,
-        /// Makes a retry safe.
+        /// The idempotency key, or empty for none.
         request_id: String,
     },
-    /// Say whether another region is waited for.
+    /// Mark another region as lost, or as back.
     SetRegionLost {
-        /// Which.
+        /// The region.
         region: Region,
-        /// It is not.
+        /// Whether the region is lost, so that nothing waits for it.
         lost: bool,
     },
-    /// Create a subscription that regions share.
+    /// Create a replicated subscription.
     ShareSubscription {
-        /// Of which topic.
+        /// The topic.
         topic: TopicName,
-        /// Its name within the topic: what regions share.
+        /// Its name within the topic, which identifies it across regions.
         name: String,
-        /// Where it begins.
+        /// The start position.
         begin: BeginAt,
         /// Its settings.
         settings: Box<SubscriptionSettings>,
-        /// Where and when it was created, as another region told. `None`: here, now.
+        /// Where and when it was created, according to another region. `None` if this command creates it.
         birth: Option<Box<Birth>>,
-        /// Makes a retry safe: the same id again.
+        /// The idempotency key: a retry gets the same subscription id.
         request_id: String,
     },
-    /// Say how long subscriptions of a namespace may be without consumers, where they say nothing themselves.
+    /// Set the default idle timeout of a namespace's subscriptions.
     SetNamespaceIdling {
-        /// Whose namespace.
+        /// The tenant.
         tenant: String,
         /// Its name within the tenant.
         namespace: String,
-        /// In milliseconds. `None`: for ever.
+        /// In milliseconds. `None` means no timeout.
         idle_ms_max: Option<u64>,
     },
     /// As `Form`, at a feature level that every seed node supports.
     FormAtLevel {
-        /// Drawn by the node that forms it.
+        /// A random id, chosen by the node that forms the cluster.
         cluster: ClusterId,
         /// The cluster's name.
         name: String,
@@ -385,8 +387,8 @@ pub enum ControlChange {
         told: Box<TenantTold>,
         /// Its topic ids and deletion records.
         history: Box<TenantHistory>,
-        /// How many replicas new partitions get.
-        copies: u32,
+        /// The replication factor of new partitions.
+        replica_count: u32,
         /// Randomness for the log ids, drawn by the proposer.
         seed: u128,
     },
@@ -398,14 +400,14 @@ pub enum ControlChange {
         offer: Box<TenantOffer>,
         /// One for each namespace of the offer.
         revisions: Vec<NamespaceRevision>,
-        /// How many replicas new partitions get.
-        copies: u32,
+        /// The replication factor of new partitions.
+        replica_count: u32,
         /// Randomness for the log ids, drawn by the proposer.
         seed: u128,
     },
-    /// Move a home that was rolled back past a version of its own that another region knows.
+    /// Advance a rolled-back home beyond one of its own versions that another region knows.
     AdvanceHomeVersion {
-        /// Which tenant.
+        /// The tenant.
         tenant: String,
         /// The version that the other region knows. Refused unless it is newer than the one here.
         past: HomeVersion,
@@ -413,7 +415,7 @@ pub enum ControlChange {
 }
 
 impl ControlChange {
-    /// The kind byte of the entry, and part of what tells one request from another.
+    /// The kind byte of the entry. It is also part of a request's identity.
     pub(super) fn kind(&self) -> u8 {
         match self {
             ControlChange::Form { .. } => 0,
@@ -429,9 +431,9 @@ impl ControlChange {
             ControlChange::FinishDelete { .. } => 10,
             ControlChange::OpenProducer { .. } => 11,
             ControlChange::TrimLog { .. } => 12,
-            ControlChange::SetDuty { .. } => 13,
+            ControlChange::SetNodeState { .. } => 13,
             ControlChange::ForgetNode { .. } => 14,
-            ControlChange::MoveCopy { .. } => 15,
+            ControlChange::MoveReplica { .. } => 15,
             ControlChange::FinishMove { .. } => 16,
             ControlChange::PreferLeader { .. } => 17,
             ControlChange::CreateSubscription { .. } => 18,
@@ -479,7 +481,7 @@ impl ControlCommand {
                 Err(CommandError::Malformed("a feature level that this build does not support"))
             }
             Ok((command, [])) if command.change.kind() == kind => Ok(command),
-            Ok((_, [])) => Err(CommandError::Malformed("the kind byte differs from the command")),
+            Ok((_, [])) => Err(CommandError::Malformed("the kind byte does not match the command")),
             Ok(_) => Err(CommandError::Truncated),
             Err(_) => Err(CommandError::Malformed("control command")),
         }

@@ -1,4 +1,4 @@
-//! The scalars of the control group: the cluster, and the counters that never go back.
+//! The core row of the control group: the cluster's identity and the id counters.
 
 use meridian_model::feature::FeatureLevel;
 use meridian_model::{ClusterId, GroupId, ReplicaId, UnixMs};
@@ -10,15 +10,15 @@ use crate::Table;
 /// The cluster, once formed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Drawn when it was formed.
+    /// A random id, chosen by the node that forms the cluster.
     pub id: ClusterId,
-    /// What the operator calls it.
+    /// The cluster's name.
     pub name: String,
-    /// When it was formed, by the leader's stamp.
+    /// When it was formed, by the leader's clock.
     pub formed_at: UnixMs,
 }
 
-/// The scalars.
+/// The core row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Core {
     pub(super) applied_term: u64,
@@ -28,11 +28,11 @@ pub(super) struct Core {
     pub(super) feature_level: FeatureLevel,
     /// The next group id: from 1, each used once.
     pub(super) next_group: u64,
-    /// The next replica id: above every founder's, each used once.
+    /// The next replica id. It is above those of all seed nodes, and each is used once.
     pub(super) next_replica: u64,
     /// The number of the next remembered request.
     pub(super) next_request: u64,
-    /// No named producer gets an epoch at or below this one: the highest of any topic that was deleted.
+    /// The highest producer epoch of any deleted topic. New named producers start above it.
     pub(super) epoch_floor: u32,
 }
 
@@ -51,14 +51,14 @@ impl Core {
         }
     }
 
-    /// A replica id that no copy ever had.
+    /// Allocates a replica id that was never used.
     pub(super) fn mint_replica(&mut self) -> ReplicaId {
         let minted = ReplicaId(self.next_replica);
         self.next_replica += 1;
         minted
     }
 
-    /// A group id that no partition ever had.
+    /// Allocates a group id that was never used.
     pub(super) fn mint_group(&mut self) -> GroupId {
         let minted = GroupId(self.next_group);
         self.next_group += u64::from(!planted!(ReusesGroup));

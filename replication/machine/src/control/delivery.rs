@@ -1,4 +1,4 @@
-//! What topics say about delivery. A topic that says nothing has no row.
+//! Per-topic delay and expiry settings. A topic with default settings has no row.
 
 use meridian_model::TopicName;
 use meridian_model::limits::DELAY_MS_MAX;
@@ -9,7 +9,7 @@ use super::row::{Stored, join_key};
 use super::{ControlDone, ControlMachine, ControlRefusal};
 use crate::{Effect, Table};
 
-/// What one topic says.
+/// The row of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TopicDelivery {
     pub(super) topic: TopicName,
@@ -25,7 +25,7 @@ impl Stored for TopicDelivery {
 }
 
 impl ControlMachine {
-    /// What a topic says itself about when its messages are delivered.
+    /// A topic's own delay and expiry settings, without its namespace's defaults.
     pub fn own_delivery(&self, topic: &TopicName) -> DeliveryPolicy {
         self.deliveries.get(topic).copied().unwrap_or_default()
     }

@@ -1,10 +1,10 @@
 //! The cluster's feature level: set when the cluster is formed, raised when an upgrade is finalized.
 
-use meridian_model::feature::{FeatureLevel, LevelRange};
+use meridian_model::feature::{Feature, FeatureLevel, LevelRange};
 use meridian_model::topology::NodeRecord;
 use meridian_model::{ClusterId, Incarnation, NodeId};
 
-use super::{ControlDone, ControlMachine, ControlRefusal};
+use super::{ControlDone, ControlMachine, ControlRefusal, NodeState};
 use crate::Effect;
 
 impl ControlMachine {
@@ -61,6 +61,9 @@ impl super::ControlChange {
 
     /// The lowest cluster level at which the change may be proposed.
     pub fn feature_level(&self) -> FeatureLevel {
+        if matches!(self, Self::SetNodeState { node_state: NodeState::Fenced { .. }, .. }) {
+            return Feature::FencedNodes.level();
+        }
         match self.kind() {
             // Kinds 35 and 36 set the level. Their proposers ask every node first.
             0..=36 => FeatureLevel::BASE,

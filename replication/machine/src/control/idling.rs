@@ -1,5 +1,6 @@
-//! How long subscriptions may be without consumers where they say nothing themselves. Each region says so for itself:
-//! whoever consumes does it in one of them.
+//! The default idle timeout of a namespace's subscriptions.
+//!
+//! Each region sets its own, because a consumer connects to only one region.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +8,7 @@ use super::row::{Stored, join_key};
 use super::{ControlDone, ControlMachine, ControlRefusal, Subscription};
 use crate::{Effect, Table};
 
-/// What one namespace says. One that says nothing has no row.
+/// The row of one namespace. A namespace without this setting has no row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct IdlingInNamespace {
     pub(super) tenant: String,
@@ -24,19 +25,19 @@ impl Stored for IdlingInNamespace {
 }
 
 impl ControlMachine {
-    /// How long subscriptions of a namespace may be without consumers, where they say nothing themselves. `None`: for ever.
+    /// A namespace's default idle timeout for subscriptions, in milliseconds. `None` means no timeout.
     pub fn namespace_idle_ms_max(&self, tenant: &str, namespace: &str) -> Option<u64> {
         self.namespace_idling.get(&(tenant.to_owned(), namespace.to_owned())).copied()
     }
 
-    /// How long a subscription may be without consumers: as it says itself, and else as its namespace does. `None`: for ever.
+    /// A subscription's idle timeout in milliseconds: its own, or else its namespace's. `None` means no timeout.
     pub fn idle_ms_max(&self, subscription: &Subscription) -> Option<u64> {
         let topic = &subscription.topic;
         let own = subscription.settings.idle_ms_max;
         own.or_else(|| self.namespace_idle_ms_max(topic.tenant(), topic.namespace()))
     }
 
-    /// Repeated, it changes nothing.
+    /// Idempotent.
     pub(super) fn set_namespace_idling(
         &mut self,
         (tenant, namespace): (&str, &str),
@@ -47,7 +48,7 @@ impl ControlMachine {
         match idle_ms_max {
             None => self.forget_idling_in(tenant, namespace, effects),
             Some(0) => {
-                let why = "0 would delete each at once; leave it out to keep them";
+                let why = "must be greater than 0; omit it to keep idle subscriptions";
                 return Err(ControlRefusal::invalid("subscription_idle_ms_max", why));
             }
             Some(idle_ms_max) => {

@@ -1,4 +1,4 @@
-//! Links to other regions: how each is reached, and what it is believed by.
+//! Links to other regions: their endpoints, tokens and limits.
 
 use meridian_model::link::{Link, LinkTokens};
 use meridian_model::{Region, limits};
@@ -31,7 +31,7 @@ impl ControlMachine {
         self.links.get(region)
     }
 
-    /// Adds a link, or replaces what is said of it. An expected version of 0: there must be none.
+    /// Adds or replaces a link. An expected version of 0 requires that it does not exist.
     pub(super) fn put_link(
         &mut self,
         link: &Link,
@@ -125,7 +125,7 @@ fn check_link(here: &Region, link: &Link) -> Result<(), ControlRefusal> {
 
 fn check_tokens(tokens: &LinkTokens) -> Result<(), ControlRefusal> {
     let (bytes_max, most) = (limits::LINK_TOKEN_BYTES_MAX, limits::LINK_TOKENS_MAX);
-    // It travels in a header.
+    // The token is sent in a header.
     if tokens.shown.len() > bytes_max || !tokens.shown.bytes().all(|byte| byte.is_ascii_graphic()) {
         let why =
             format!("a token has at most {bytes_max} letters, digits and signs of ASCII, and no spaces");

@@ -1,13 +1,15 @@
-//! The control group's own log: segments that end where a trim was applied. All that the log ever said is in
-//! the tables, so nothing is lost with it; the last segment stays, for replicas that are a little behind.
+//! Trims the control group's own log.
+//!
+//! Each trim closes a segment. The tables hold all state, so trimming loses nothing. The last segment is kept for
+//! replicas that lag a little.
 
 use serde::{Deserialize, Serialize};
 
 use super::row::Stored;
 use super::{ControlDone, ControlMachine, ControlRefusal};
-use crate::{At, Effect, Table};
+use crate::{Effect, EntryId, Table};
 
-/// Where the log begins, and where its last closed segment ends. Index 0: nowhere yet.
+/// Where the log begins, and where its last closed segment ends. Index 0 means not set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ControlLog {
     start_term: u64,
@@ -17,12 +19,12 @@ pub(super) struct ControlLog {
 }
 
 impl ControlLog {
-    pub(super) fn start(&self) -> Option<At> {
-        (self.start_index > 0).then_some(At { term: self.start_term, index: self.start_index })
+    pub(super) fn start(&self) -> Option<EntryId> {
+        (self.start_index > 0).then_some(EntryId { term: self.start_term, index: self.start_index })
     }
 
-    pub(super) fn closed(&self) -> Option<At> {
-        (self.closed_index > 0).then_some(At { term: self.closed_term, index: self.closed_index })
+    pub(super) fn closed(&self) -> Option<EntryId> {
+        (self.closed_index > 0).then_some(EntryId { term: self.closed_term, index: self.closed_index })
     }
 }
 
@@ -43,7 +45,7 @@ impl ControlMachine {
         effects: &mut Vec<Effect>,
     ) -> Result<ControlDone, ControlRefusal> {
         if closed != self.log.closed_index && !planted!(TrimsLogTwice) {
-            return Err(ControlRefusal::conflict("the log was trimmed meanwhile"));
+            return Err(ControlRefusal::conflict("the control log was trimmed concurrently"));
         }
         let whole = planted!(TrimsWholeLog).then(|| self.last_applied());
         if let Some(at) = whole.or(self.log.closed()) {

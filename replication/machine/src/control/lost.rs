@@ -1,7 +1,7 @@
-//! Regions that operators gave up for now: nobody waits for them until they are said to be back.
+//! Regions that an operator has marked as lost.
 //!
-//! Their links stay, and ship whenever there is somebody at the other end: nothing is truncated. Only retention, acks of
-//! other regions and causal tokens do not wait.
+//! Their links stay and replicate whenever the other end is reachable, and nothing is truncated. Retention,
+//! cross-region acks and causal tokens stop waiting for them.
 
 use meridian_model::{Region, UnixMs};
 use serde::{Deserialize, Serialize};
@@ -10,11 +10,11 @@ use super::row::{Stored, join_key};
 use super::{ControlDone, ControlMachine, ControlRefusal, link};
 use crate::{Effect, Table};
 
-/// A region that was given up.
+/// The row of a lost region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LostRegion {
     pub(super) region: Region,
-    /// The stamp of that.
+    /// When it was marked as lost.
     pub(super) since: UnixMs,
 }
 
@@ -27,12 +27,12 @@ impl Stored for LostRegion {
 }
 
 impl ControlMachine {
-    /// When a region was given up. `None`: it is waited for.
+    /// When a region was marked as lost, or `None` if it is not.
     pub fn lost_since(&self, region: &Region) -> Option<UnixMs> {
         self.lost.get(region).copied()
     }
 
-    /// Repeated, it changes nothing: the first time stays.
+    /// Idempotent: the first timestamp is kept.
     pub(super) fn set_region_lost(
         &mut self,
         region: &Region,

@@ -1,11 +1,10 @@
-//! The control group: the desired state of a region, and the only place where identities are minted.
+//! The control group's state machine: a region's desired state, and the only allocator of ids.
 
 pub mod balance;
 mod bounds;
 pub(crate) mod change;
 mod core;
 mod delivery;
-mod duty;
 mod feature_level;
 mod home;
 mod idling;
@@ -14,6 +13,7 @@ mod log;
 mod lost;
 mod moves;
 mod node;
+mod node_state;
 mod placement;
 mod policy;
 mod producer;
@@ -29,6 +29,7 @@ mod tenant;
 #[cfg(test)]
 mod tests;
 mod topic;
+mod wording;
 
 use std::collections::BTreeMap;
 
@@ -46,9 +47,9 @@ pub(crate) use self::bounds::Bounds;
 pub use self::change::{ControlChange, ControlCommand};
 pub use self::core::Cluster;
 use self::core::Core;
-pub use self::duty::Duty;
-pub use self::home::{HomeAct, Received, Standing, TenantHome};
+pub use self::home::{HomeAction, HomeStatus, ReceivedMetadata, TenantHome};
 use self::log::ControlLog;
+pub use self::node_state::NodeState;
 pub use self::placement::{Assignment, Candidate, assign};
 pub use self::producer::{NamedProducer, producer_id};
 pub use self::refusal::ControlRefusal;
@@ -57,44 +58,44 @@ pub use self::route::{MESH_EPOCH, RegionsError};
 use self::row::Stored;
 pub use self::subscription::{BeginAt, Subscription, SubscriptionSettings};
 pub use self::tenant::{Namespace, Tenant};
-use crate::{At, Effect};
+use crate::{Effect, EntryId};
 
-/// What a command came to, and when.
+/// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ControlReply {
     /// The Raft index at which it took effect (or was refused).
     pub index: u64,
-    /// What was done.
+    /// The outcome or the refusal.
     pub result: Result<ControlDone, ControlRefusal>,
 }
 
-/// What was done. Small on purpose: replies are remembered; the state itself is read at the reply's index.
+/// The outcome of a change. It is small because replies are stored; callers read the state itself at the reply's index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ControlDone {
     /// The cluster exists.
     Formed,
     /// The node is known.
     NodeRegistered {
-        /// Its copy of the control group.
+        /// The node's replica id in the control group.
         control_replica: ReplicaId,
-        /// How many copies of partitions were minted anew because its disk was wiped.
+        /// The number of partition replicas that got new ids because the node's disk was wiped.
         replaced: u32,
     },
-    /// The tenant, namespace or topic is as asked.
+    /// The change was applied, or the state was already as requested.
     Changed,
     /// The topic exists.
     TopicCreated {
-        /// The group of partition 0; the others follow densely.
+        /// The group of partition 0. The others follow consecutively.
         first_group: GroupId,
     },
     /// The topic has as many partitions as asked.
     PartitionsAdded {
-        /// The group of the first added partition; the others follow densely.
+        /// The group of the first added partition. The others follow consecutively.
         first_group: GroupId,
     },
-    /// The producer may write once the fence of its epoch stands in each partition.
+    /// The producer may write once every partition has applied the fence for its epoch.
     ProducerOpened {
-        /// Who it is.
+        /// The producer's id.
         producer: ProducerId,
         /// Its epoch: above every earlier one of this name.
         epoch: u32,
@@ -104,9 +105,9 @@ pub enum ControlDone {
         /// The Raft index after which the log now begins; 0 while it still begins at its first entry.
         start: u64,
     },
-    /// The subscription exists; its partitions are told.
+    /// The subscription exists. Its partitions learn of it asynchronously.
     SubscriptionCreated {
-        /// This life of its name.
+        /// The id, which a later subscription of the same name does not share.
         id: SubscriptionId,
     },
 }
@@ -120,41 +121,41 @@ pub struct ControlMachine {
     tenants: BTreeMap<String, Tenant>,
     namespaces: BTreeMap<(String, String), Namespace>,
     topics: BTreeMap<TopicName, Topic>,
-    /// Which partition of which topic a group is. Follows from `topics`.
+    /// The topic and partition of each group. Derived from `topics`.
     groups: BTreeMap<GroupId, (TopicName, u32)>,
     producers: BTreeMap<(TopicName, String), NamedProducer>,
     requests: Requests,
     log: ControlLog,
-    /// Of every node that does not simply serve.
-    duties: BTreeMap<NodeId, Duty>,
-    /// The copy of each group that is on its way out.
+    /// The state of every node that is not serving.
+    node_states: BTreeMap<NodeId, NodeState>,
+    /// The replicas that are being removed.
     moves: BTreeMap<(GroupId, ReplicaId), Replica>,
     subscriptions: BTreeMap<(TopicName, String), Subscription>,
-    /// Of every topic that says something about delivery.
+    /// The topics with their own delivery settings.
     deliveries: BTreeMap<TopicName, DeliveryPolicy>,
-    /// The own one.
+    /// The local region.
     region: Option<Region>,
     links: BTreeMap<Region, Link>,
-    /// Of every namespace that says something about regions.
+    /// The namespaces with region settings.
     namespace_regions: BTreeMap<(String, String), NamespaceRegions>,
-    /// Of every namespace that said something of messages.
+    /// The namespaces with a policy.
     namespace_policies: BTreeMap<(String, String), NamespacePolicy>,
-    /// Of every namespace that said how long subscriptions may be without consumers.
+    /// The namespaces with a default idle timeout.
     namespace_idling: BTreeMap<(String, String), u64>,
-    /// The operator's table. None: full mesh.
+    /// The route table, or `None` for a full mesh.
     routes: Option<(RouteEpoch, Routes)>,
-    /// Of every tenant that shares something with other regions.
+    /// The home of every tenant that shares something.
     homes: BTreeMap<String, TenantHome>,
-    standings: BTreeMap<home::Subject, Standing>,
+    home_statuses: BTreeMap<home::Subject, HomeStatus>,
     /// Of shared topics and namespaces, from feature level 2 on.
     revisions: BTreeMap<home::Subject, home::Revision>,
     /// By tenant, from feature level 2 on.
     ledgers: BTreeMap<String, home::Ledger>,
-    /// Regions that were given up, and since when.
+    /// The lost regions, and when each was marked.
     lost: BTreeMap<Region, UnixMs>,
-    /// Of every subscription that regions share.
+    /// The birth of every replicated subscription.
     shared: BTreeMap<(TopicName, String), Birth>,
-    /// Shared ones that were deleted, and the control index of that.
+    /// Deleted replicated subscriptions, with the control index of the deletion.
     ended: BTreeMap<Birth, u64>,
 }
 
@@ -165,7 +166,7 @@ impl Default for ControlMachine {
 }
 
 impl ControlMachine {
-    /// A region that has not been formed.
+    /// Creates the state of a cluster that has not been formed.
     pub fn new() -> Self {
         Self::with_bounds(Bounds::default())
     }
@@ -182,7 +183,7 @@ impl ControlMachine {
             producers: BTreeMap::new(),
             requests: Requests::default(),
             log: ControlLog::default(),
-            duties: BTreeMap::new(),
+            node_states: BTreeMap::new(),
             moves: BTreeMap::new(),
             subscriptions: BTreeMap::new(),
             deliveries: BTreeMap::new(),
@@ -193,7 +194,7 @@ impl ControlMachine {
             namespace_idling: BTreeMap::new(),
             routes: None,
             homes: BTreeMap::new(),
-            standings: BTreeMap::new(),
+            home_statuses: BTreeMap::new(),
             revisions: BTreeMap::new(),
             ledgers: BTreeMap::new(),
             lost: BTreeMap::new(),
@@ -202,9 +203,14 @@ impl ControlMachine {
         }
     }
 
-    /// Applies a command. `at` must be past [`Self::last_applied`]. The effects are to be written in one
-    /// atomic step. A refused command changes nothing but the remembered requests.
-    pub fn apply(&mut self, at: At, command: &ControlCommand, effects: &mut Vec<Effect>) -> ControlReply {
+    /// Applies a command. `at` must be after [`Self::last_applied`]. The caller must write the effects atomically. A
+    /// refused command changes nothing but the remembered requests.
+    pub fn apply(
+        &mut self,
+        at: EntryId,
+        command: &ControlCommand,
+        effects: &mut Vec<Effect>,
+    ) -> ControlReply {
         self.begin_entry(at, command.stamp);
         let reply = match self.requests.recall(&command.change).filter(|_| !planted!(RepeatActsAgain)) {
             Some(reply) => {
@@ -214,7 +220,7 @@ impl ControlMachine {
                 let result = self.change_at_home(&command.change, effects);
                 let reply = ControlReply { index: at.index, result };
                 let number = self.core.next_request;
-                // "Not formed" means "try again": a retry that got it for ever would never be heard.
+                // `NotFormed` asks for a retry. If it were remembered, that retry could never succeed.
                 let told_to_retry =
                     reply.result == Err(ControlRefusal::NotFormed) && !planted!(RemembersNotFormed);
                 let requests_max = self.bounds.requests_max - usize::from(planted!(ForgetsRequestEarly));
@@ -227,16 +233,16 @@ impl ControlMachine {
             }
         };
         effects.push(self.core.put());
-        reply
+        ControlReply { result: reply.result.map_err(|refusal| refusal.for_reply(&command.change)), ..reply }
     }
 
-    /// Notes an entry that is no command: blank, or a change of membership.
-    pub fn skip(&mut self, at: At, effects: &mut Vec<Effect>) {
+    /// Records an entry that is not a command: a blank entry or a membership change.
+    pub fn skip(&mut self, at: EntryId, effects: &mut Vec<Effect>) {
         self.begin_entry(at, self.core.last_stamp);
         effects.push(self.core.put());
     }
 
-    fn begin_entry(&mut self, at: At, stamp: UnixMs) {
+    fn begin_entry(&mut self, at: EntryId, stamp: UnixMs) {
         debug_assert!(at.index > self.core.applied_index || at.index == 0, "entry {at:?} applied twice");
         (self.core.applied_term, self.core.applied_index) = (at.term, at.index);
         self.core.last_stamp =
@@ -288,9 +294,11 @@ impl ControlMachine {
             }
             ControlChange::OpenProducer { topic, name, .. } => self.open_producer(topic, name, effects),
             ControlChange::TrimLog { closed } => self.trim_log(*closed, effects),
-            ControlChange::SetDuty { node, duty } => self.set_duty(*node, *duty, effects),
+            ControlChange::SetNodeState { node, node_state } => {
+                self.set_node_state(*node, *node_state, effects)
+            }
             ControlChange::ForgetNode { node } => self.forget_node(*node, effects),
-            ControlChange::MoveCopy { group, from, to } => self.move_copy(*group, *from, *to, effects),
+            ControlChange::MoveReplica { group, from, to } => self.move_replica(*group, *from, *to, effects),
             ControlChange::FinishMove { group, replica } => self.finish_move(*group, *replica, effects),
             ControlChange::PreferLeader { group, node } => self.prefer_leader(*group, *node, effects),
             ControlChange::CreateSubscription { topic, name, begin, settings, .. } => {
@@ -333,17 +341,17 @@ impl ControlMachine {
                 self.set_namespace_policy(of, said, *expected_version, effects)
             }
             ControlChange::ActOnHome { tenant, act, .. } => self.act_on_home(tenant, act, effects),
-            ControlChange::Follow { from, told, copies, seed } => {
-                self.follow(from, told, (*copies, *seed), effects)
+            ControlChange::Follow { from, told, replica_count, seed } => {
+                self.follow(from, told, (*replica_count, *seed), effects)
             }
-            ControlChange::TakeOffer { from, offer, copies, seed } => {
-                self.take_offer(from, (offer, &[]), (*copies, *seed), effects)
+            ControlChange::TakeOffer { from, offer, replica_count, seed } => {
+                self.take_offer(from, (offer, &[]), (*replica_count, *seed), effects)
             }
-            ControlChange::FollowWithHistory { from, told, history, copies, seed } => {
-                self.follow_with_history(from, (told, history), (*copies, *seed), effects)
+            ControlChange::FollowWithHistory { from, told, history, replica_count, seed } => {
+                self.follow_with_history(from, (told, history), (*replica_count, *seed), effects)
             }
-            ControlChange::TakeOfferWithRevisions { from, offer, revisions, copies, seed } => {
-                self.take_offer(from, (offer, revisions), (*copies, *seed), effects)
+            ControlChange::TakeOfferWithRevisions { from, offer, revisions, replica_count, seed } => {
+                self.take_offer(from, (offer, revisions), (*replica_count, *seed), effects)
             }
             ControlChange::AdvanceHomeVersion { tenant, past } => {
                 self.advance_home_version(tenant, past, effects)
@@ -400,39 +408,39 @@ impl ControlMachine {
         self.topics.get(name)
     }
 
-    /// The topic and partition number that a group is. `None` once its deletion is finished.
+    /// The topic and partition number of a group. `None` once the topic's deletion is finished.
     pub fn group(&self, group: GroupId) -> Option<(&Topic, u32)> {
         let (name, partition) = self.groups.get(&group)?;
         self.topics.get(name).map(|topic| (topic, *partition))
     }
 
-    /// Partitions of all topics.
+    /// The number of partitions over all topics.
     pub fn groups_count(&self) -> usize {
         self.groups.len()
     }
 
-    /// The named producers of a topic: what must be fenced in a partition that is added.
+    /// The named producers of a topic, which must be fenced in every partition that is added.
     pub fn producers_of<'a>(&'a self, topic: &'a TopicName) -> impl Iterator<Item = &'a NamedProducer> {
         let from = (topic.clone(), String::new());
         self.producers.range(from..).map(|(_, p)| p).take_while(move |p| p.topic == *topic)
     }
 
     /// The entry after which this group's own log begins. `None` until the second trim.
-    pub fn log_start(&self) -> Option<At> {
+    pub fn log_start(&self) -> Option<EntryId> {
         self.log.start()
     }
 
     /// The end of the last closed segment of this group's own log: what the next trim drops.
-    pub fn log_closed(&self) -> Option<At> {
+    pub fn log_closed(&self) -> Option<EntryId> {
         self.log.closed()
     }
 
     /// The last entry applied or skipped.
-    pub fn last_applied(&self) -> At {
-        At { term: self.core.applied_term, index: self.core.applied_index }
+    pub fn last_applied(&self) -> EntryId {
+        EntryId { term: self.core.applied_term, index: self.core.applied_index }
     }
 
-    /// The latest stamp of any command.
+    /// The latest timestamp of any command.
     pub fn last_stamp(&self) -> UnixMs {
         self.core.last_stamp
     }

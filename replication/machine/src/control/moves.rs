@@ -1,31 +1,31 @@
-//! Copies that move: the new one is placed at once, the old one stays until the group has voted it out.
+//! Replica moves: the new replica is placed at once, and the old one stays until it has left the Raft membership.
 
 use meridian_model::topology::{Placement, Replica, Topic};
 use meridian_model::{GroupId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
-use super::balance::Placed;
-use super::duty::Duty;
+use super::balance::PartitionPlacement;
+use super::node_state::NodeState;
 use super::row::Stored;
 use super::{ControlDone, ControlMachine, ControlRefusal};
 use crate::{Effect, Table};
 
-/// Copies of one partition that may be on their way out at a time: one, and its successor, where that is lost
-/// before the group could do without the first.
+/// Replicas of one partition that may be leaving at once: the original, and its replacement if that is lost before the
+/// original could be removed.
 const LEAVING_MAX: usize = 2;
 
-/// A copy that is no longer placed, and that may still be needed.
+/// A replica that is no longer in the placement but may still be needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Leaving {
     pub(super) group: GroupId,
-    pub(super) copy: Replica,
+    pub(super) member: Replica,
 }
 
 impl Stored for Leaving {
     const TABLE: Table = Table::Move;
 
     fn key(&self) -> Vec<u8> {
-        [self.group.0.to_be_bytes(), self.copy.replica.0.to_be_bytes()].concat()
+        [self.group.0.to_be_bytes(), self.member.replica.0.to_be_bytes()].concat()
     }
 }
 
@@ -34,46 +34,48 @@ fn name_of(group: GroupId) -> String {
 }
 
 impl ControlMachine {
-    /// The copies of a group that are on their way out.
+    /// The replicas of a group that are being removed.
     pub fn leaving(&self, group: GroupId) -> impl Iterator<Item = &Replica> {
-        self.moves.range((group, ReplicaId(0))..=(group, ReplicaId(u64::MAX))).map(|(_, copy)| copy)
+        self.moves.range((group, ReplicaId(0))..=(group, ReplicaId(u64::MAX))).map(|(_, member)| member)
     }
 
-    /// Every copy that is on its way out, with its group.
+    /// Every replica that is being removed, with its group.
     pub fn all_leaving(&self) -> impl Iterator<Item = (GroupId, &Replica)> {
-        self.moves.iter().map(|((group, _), copy)| (*group, copy))
+        self.moves.iter().map(|((group, _), member)| (*group, member))
     }
 
-    /// The groups of which a node should hold a copy, the control group included where it is a member.
+    /// The groups of which a node should hold a replica, including the control group if the node is registered.
     pub fn held_by(&self, node: NodeId) -> impl Iterator<Item = GroupId> {
         let control = self.nodes.contains_key(&node).then_some(GroupId::CONTROL);
         let placed = self.topics.values().flat_map(|topic| &topic.partitions);
-        let held = placed.filter(move |placement| placement.replicas.iter().any(|copy| copy.node == node));
+        let held =
+            placed.filter(move |placement| placement.replicas.iter().any(|member| member.node == node));
         control.into_iter().chain(held.map(|placement| placement.group))
     }
 
-    /// Copies that a node gives up, and copies that it gets: the newest of each partition of which one is given up.
+    /// The number of replicas moving off or onto a node. The incoming replica of a moving partition is its newest.
     pub fn moving_at(&self, node: NodeId) -> usize {
-        let given_up = self.moves.values().filter(|copy| copy.node == node).count();
+        let given_up = self.moves.values().filter(|member| member.node == node).count();
         let placed = self.topics.values().flat_map(|topic| &topic.partitions);
         let moving = placed.filter(|placement| self.leaving(placement.group).next().is_some());
-        let newest = moving.filter_map(|placement| placement.replicas.iter().max_by_key(|copy| copy.replica));
-        given_up + newest.filter(|copy| copy.node == node).count()
+        let newest =
+            moving.filter_map(|placement| placement.replicas.iter().max_by_key(|member| member.replica));
+        given_up + newest.filter(|member| member.node == node).count()
     }
 
-    /// Where everything is placed, for planning.
-    pub fn board(&self) -> Vec<Placed> {
+    /// The placement of all live partitions, as input for the balancer.
+    pub fn board(&self) -> Vec<PartitionPlacement> {
         let live = self.topics.values().filter(|topic| !topic.deleting);
-        let placed = live.flat_map(|topic| &topic.partitions).map(|placement| Placed {
+        let placed = live.flat_map(|topic| &topic.partitions).map(|placement| PartitionPlacement {
             group: placement.group,
-            nodes: placement.replicas.iter().map(|copy| copy.node).collect(),
+            nodes: placement.replicas.iter().map(|member| member.node).collect(),
             leader: placement.preferred_leader,
-            leaving: self.leaving(placement.group).map(|copy| copy.node).collect(),
+            leaving: self.leaving(placement.group).map(|member| member.node).collect(),
         });
         placed.collect()
     }
 
-    pub(super) fn move_copy(
+    pub(super) fn move_replica(
         &mut self,
         group: GroupId,
         from: NodeId,
@@ -84,27 +86,28 @@ impl ControlMachine {
             self.nodes.get(&to).ok_or_else(|| ControlRefusal::not_found(format!("nodes/{}", to.0)))?;
         let incarnation = target.incarnation;
         let renewed = from == to;
-        if !renewed && self.duty(to) != Duty::Serving {
-            return Err(ControlRefusal::conflict("the node that should get the copy is not serving"));
+        let refuse = |why: String| ControlRefusal::conflict(format!("{}: {why}", name_of(group)));
+        if !renewed && self.node_state(to) != NodeState::Serving {
+            return Err(refuse(format!("the target node {} is not serving", to.0)));
         }
         if self.leaving(group).count() >= LEAVING_MAX && !planted!(MovesTooMany) {
-            return Err(ControlRefusal::conflict("other copies of the partition are moving"));
+            return Err(refuse("other replicas of the partition are being moved".into()));
         }
-        if !renewed && self.leaving(group).any(|copy| copy.node == to) && !planted!(MovesBack) {
-            return Err(ControlRefusal::conflict("the node has a copy that is on its way out"));
+        if !renewed && self.leaving(group).any(|member| member.node == to) && !planted!(MovesBack) {
+            return Err(refuse(format!("node {} has a replica that is being removed", to.0)));
         }
         let placement = self.placement(group)?;
-        if !renewed && placement.replicas.iter().any(|copy| copy.node == to) {
-            return Err(ControlRefusal::conflict("the node has a copy already"));
+        if !renewed && placement.replicas.iter().any(|member| member.node == to) {
+            return Err(refuse(format!("node {} already has a replica", to.0)));
         }
-        if placement.replicas.iter().all(|copy| copy.node != from) {
-            return Err(ControlRefusal::conflict("the node that should give the copy up has none"));
+        if placement.replicas.iter().all(|member| member.node != from) {
+            return Err(refuse(format!("the source node {} has no replica", from.0)));
         }
         let minted = Replica { replica: self.core.mint_replica(), node: to, incarnation };
         let mut left = None;
         self.change_placement(group, effects, |placement| {
-            for copy in placement.replicas.iter_mut().filter(|copy| copy.node == from) {
-                left = Some(std::mem::replace(copy, minted));
+            for member in placement.replicas.iter_mut().filter(|member| member.node == from) {
+                left = Some(std::mem::replace(member, minted));
             }
             if planted!(MovedFounds) {
                 placement.founders.push(minted.replica);
@@ -113,16 +116,16 @@ impl ControlMachine {
                 placement.preferred_leader = to;
             }
         });
-        if let Some(copy) = left {
+        if let Some(member) = left {
             if !planted!(LosesMoveRow) {
-                effects.push(Leaving { group, copy }.put());
+                effects.push(Leaving { group, member }.put());
             }
-            self.moves.insert((group, copy.replica), copy);
+            self.moves.insert((group, member.replica), member);
         }
         Ok(ControlDone::Changed)
     }
 
-    /// The group has voted the old copy out: its node may remove it.
+    /// Records that the old replica has left the Raft membership, so that its node may delete it.
     pub(super) fn finish_move(
         &mut self,
         group: GroupId,
@@ -130,10 +133,10 @@ impl ControlMachine {
         effects: &mut Vec<Effect>,
     ) -> Result<ControlDone, ControlRefusal> {
         let any = self.leaving(group).next().filter(|_| planted!(FinishesOtherMove));
-        let replica = any.map_or(replica, |copy| copy.replica);
-        let copy =
+        let replica = any.map_or(replica, |member| member.replica);
+        let member =
             self.moves.remove(&(group, replica)).ok_or_else(|| ControlRefusal::not_found(name_of(group)))?;
-        effects.push(Leaving { group, copy }.delete());
+        effects.push(Leaving { group, member }.delete());
         Ok(ControlDone::Changed)
     }
 
@@ -143,20 +146,24 @@ impl ControlMachine {
         node: NodeId,
         effects: &mut Vec<Effect>,
     ) -> Result<ControlDone, ControlRefusal> {
-        if self.placement(group)?.replicas.iter().all(|copy| copy.node != node) {
-            return Err(ControlRefusal::conflict("the node has no copy of the partition"));
+        if self.placement(group)?.replicas.iter().all(|member| member.node != node) {
+            return Err(ControlRefusal::conflict(format!(
+                "node {} has no replica of {}",
+                node.0,
+                name_of(group)
+            )));
         }
         self.change_placement(group, effects, |placement| placement.preferred_leader = node);
         Ok(ControlDone::Changed)
     }
 
-    /// The moves of a topic that is gone.
+    /// Removes the moves of a deleted topic.
     pub(super) fn forget_moves_of(&mut self, topic: &Topic, effects: &mut Vec<Effect>) {
         for Placement { group, .. } in &topic.partitions {
             let leaving: Vec<Replica> = self.leaving(*group).copied().collect();
-            for copy in leaving.into_iter().filter(|_| !planted!(KeepsMoveOfDeleted)) {
-                self.moves.remove(&(*group, copy.replica));
-                effects.push(Leaving { group: *group, copy }.delete());
+            for member in leaving.into_iter().filter(|_| !planted!(KeepsMoveOfDeleted)) {
+                self.moves.remove(&(*group, member.replica));
+                effects.push(Leaving { group: *group, member }.delete());
             }
         }
     }
@@ -166,7 +173,7 @@ impl ControlMachine {
         let (topic, partition) =
             self.group(group).ok_or_else(|| ControlRefusal::not_found(name_of(group)))?;
         if topic.deleting {
-            return Err(ControlRefusal::conflict("the topic is being deleted"));
+            return Err(ControlRefusal::conflict(format!("topic {} is being deleted", topic.name)));
         }
         topic.partitions.get(partition as usize).ok_or_else(|| ControlRefusal::not_found(name_of(group)))
     }

@@ -1,4 +1,4 @@
-//! Nodes: the founders, those that join, and those that return with a wiped disk.
+//! Forms the cluster and registers nodes, including those that return with a wiped disk.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,9 @@ impl ControlMachine {
     ) -> Result<ControlDone, ControlRefusal> {
         match &self.core.cluster {
             Some(formed) if formed.id == cluster => return Ok(ControlDone::Formed),
-            Some(_) => return Err(ControlRefusal::conflict("the cluster has been formed under another id")),
+            Some(_) => {
+                return Err(ControlRefusal::conflict("the cluster was already formed with a different id"));
+            }
             None => {}
         }
         name::check("name", name)?;
@@ -54,7 +56,7 @@ impl ControlMachine {
         check_record(record)?;
         self.admit_life(record.node, record.incarnation)?;
         if planted!(RefusedNodeBegins) {
-            self.begin_life(record.node, effects);
+            self.begin_life(record.node, record.incarnation, effects);
         }
         let known = self.nodes.get(&record.node);
         let (control_replica, wiped) = match known {
@@ -71,26 +73,26 @@ impl ControlMachine {
             effects.push(record.put());
         }
         let replaced =
-            if wiped && !planted!(WipedKeepsCopies) { self.replace_copies(&record, effects) } else { 0 };
-        self.begin_life(record.node, effects);
+            if wiped && !planted!(WipedKeepsReplicas) { self.replace_replicas(&record, effects) } else { 0 };
+        self.begin_life(record.node, record.incarnation, effects);
         self.nodes.insert(record.node, record);
         Ok(ControlDone::NodeRegistered { control_replica, replaced })
     }
 
-    /// Mints anew each copy that was on the disk that is gone. The new ones are no founders: a group that
-    /// they could initialize might forget what the old ones had promised.
-    fn replace_copies(&mut self, record: &NodeRecord, effects: &mut Vec<Effect>) -> u32 {
+    /// Gives a new id to each replica that was on the lost disk. The new replicas are not founders, because a group
+    /// that they initialized could forget what the old ones had acknowledged.
+    fn replace_replicas(&mut self, record: &NodeRecord, effects: &mut Vec<Effect>) -> u32 {
         let mut replaced = 0;
         for topic in self.topics.values_mut() {
             let mut changed = false;
             for Placement { replicas, founders, .. } in &mut topic.partitions {
                 let gone = |r: &&mut Replica| r.node == record.node && r.incarnation != record.incarnation;
-                for copy in replicas.iter_mut().filter(gone) {
-                    copy.replica = self.core.mint_replica();
-                    copy.incarnation = record.incarnation;
+                for member in replicas.iter_mut().filter(gone) {
+                    member.replica = self.core.mint_replica();
+                    member.incarnation = record.incarnation;
                     (changed, replaced) = (true, replaced + 1);
                     if planted!(ReplacedFounds) {
-                        founders.push(copy.replica);
+                        founders.push(member.replica);
                     }
                 }
             }
@@ -114,10 +116,10 @@ fn check_founders(nodes: &[NodeRecord], nodes_max: usize) -> Result<(), ControlR
     let numbers: BTreeSet<_> = nodes.iter().map(|n| n.node).collect();
     let replicas: BTreeSet<_> = nodes.iter().map(|n| n.control_replica).collect();
     if numbers.len() < nodes.len() || replicas.len() < nodes.len() {
-        return Err(ControlRefusal::invalid("nodes", "two nodes have the same number or replica id"));
+        return Err(ControlRefusal::invalid("nodes", "two nodes have the same node id or replica id"));
     }
     if replicas.iter().any(|r| r.0 >= u64::MAX / 2) {
-        return Err(ControlRefusal::invalid("nodes", "a replica id leaves no room for others"));
+        return Err(ControlRefusal::invalid("nodes", "a replica id is too large"));
     }
     Ok(())
 }

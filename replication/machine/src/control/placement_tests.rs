@@ -1,4 +1,4 @@
-//! Placement is even, and never puts two copies on one node.
+//! Placement is even, and never puts two replicas on one node.
 
 use proptest::prelude::*;
 
@@ -29,7 +29,7 @@ fn spread(loads: impl Iterator<Item = u64> + Clone) -> u64 {
 }
 
 #[test]
-fn three_copies_on_three_zones_take_one_node_of_each() {
+fn three_replicas_in_three_zones_use_one_node_of_each() {
     let assigned = assign(&nodes(&[2, 2, 2]), 6, 3).expect("enough nodes");
     for a in &assigned {
         let zones: BTreeSet<u64> = a.replicas.iter().map(|n| (n.0 - 1) / 2).collect();
@@ -68,7 +68,7 @@ fn a_new_node_gets_its_share_of_what_comes_next() {
 
 proptest! {
     #[test]
-    fn no_node_has_two_copies_and_zones_are_as_even_as_their_nodes_allow(
+    fn replicas_are_on_distinct_nodes_and_even_over_zones(
         zones in prop::collection::vec(1usize..5, 1..5), replication in 1u32..6, partitions in 1u32..40
     ) {
         let nodes = nodes(&zones);

@@ -1,4 +1,4 @@
-//! What namespaces say of the messages in their topics. A topic's own word wins.
+//! Namespace policies: defaults for delivery and backlog. A topic's own settings take precedence.
 
 use meridian_model::TopicName;
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, NamespacePolicy, Topic};
@@ -8,7 +8,7 @@ use super::row::{Stored, join_key};
 use super::{ControlDone, ControlMachine, ControlRefusal, delivery};
 use crate::{Effect, Table};
 
-/// What one namespace says. One that never said anything has no row.
+/// The row of one namespace. A namespace without this setting has no row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PolicyOfNamespace {
     pub(super) tenant: String,
@@ -24,25 +24,25 @@ impl Stored for PolicyOfNamespace {
     }
 }
 
-/// The resource name of what a namespace says.
+/// The resource name of a namespace's policy.
 pub(super) fn resource(tenant: &str, namespace: &str) -> String {
     format!("{}/policy", super::tenant::namespace_resource(tenant, namespace))
 }
 
 impl ControlMachine {
-    /// What a namespace says of the messages in its topics; nothing where it never did.
+    /// A namespace's policy, or the default if none was set.
     pub fn namespace_policy(&self, tenant: &str, namespace: &str) -> NamespacePolicy {
         let key = (tenant.to_owned(), namespace.to_owned());
         self.namespace_policies.get(&key).copied().unwrap_or_default()
     }
 
-    /// Every namespace that says something: tenant, name, and what it says.
+    /// Every policy that was set, with its tenant and namespace.
     pub fn all_namespace_policies(&self) -> impl Iterator<Item = (&str, &str, &NamespacePolicy)> {
         let all = self.namespace_policies.iter();
         all.map(|((tenant, namespace), policy)| (tenant.as_str(), namespace.as_str(), policy))
     }
 
-    /// When a topic's messages are delivered: as it says itself, and else as its namespace does.
+    /// A topic's effective delay and expiry settings: its own, or else its namespace's.
     pub fn delivery(&self, topic: &TopicName) -> DeliveryPolicy {
         let own = self.own_delivery(topic);
         let inherited = self.namespace_policy(topic.tenant(), topic.namespace()).delivery;
@@ -52,12 +52,12 @@ impl ControlMachine {
         }
     }
 
-    /// What becomes of messages of a topic that a subscription waits for, once retention is to remove them.
+    /// How retention treats a topic's messages that a subscription still needs.
     pub fn backlog_policy(&self, topic: &TopicName) -> BacklogPolicy {
         self.namespace_policy(topic.tenant(), topic.namespace()).backlog
     }
 
-    /// The control index of the last change of what holds for a topic: its own, or its namespace's.
+    /// The control index of the last change to the topic or to its namespace's policy.
     pub fn settings_version(&self, topic: &Topic) -> u64 {
         let (tenant, namespace) = (topic.name.tenant(), topic.name.namespace());
         topic.version.max(self.namespace_policy(tenant, namespace).version)
@@ -84,7 +84,7 @@ impl ControlMachine {
         Ok(ControlDone::Changed)
     }
 
-    /// The namespace is gone.
+    /// Removes the policy of a deleted namespace.
     pub(super) fn forget_policy_of(&mut self, tenant: &str, namespace: &str, effects: &mut Vec<Effect>) {
         let key = (tenant.to_owned(), namespace.to_owned());
         let known = self.namespace_policies.remove(&key).filter(|_| !planted!(KeepsPolicyOfDeleted));

@@ -1,4 +1,4 @@
-//! Producers that chose their name: each opening gets an epoch above all before it (LOG-6).
+//! Named producers, which get a higher epoch each time they are opened (LOG-6).
 
 use meridian_model::{ProducerId, TopicName, name};
 use serde::{Deserialize, Serialize};
@@ -7,19 +7,19 @@ use super::row::{Stored, join_key};
 use super::{ControlDone, ControlMachine, ControlRefusal};
 use crate::{Effect, Table};
 
-/// A producer that chose its name.
+/// A producer with a name that the client chose.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedProducer {
-    /// Where it writes.
+    /// The topic that it publishes to.
     pub topic: TopicName,
-    /// The name it chose.
+    /// The producer's name.
     pub name: String,
     /// The epoch of its last opening.
     pub epoch: u32,
 }
 
 impl NamedProducer {
-    /// The identity in its batches.
+    /// The producer id in its batches.
     pub fn id(&self) -> ProducerId {
         producer_id(&self.topic, &self.name)
     }
@@ -77,8 +77,8 @@ impl ControlMachine {
         Ok(ControlDone::ProducerOpened { producer, epoch })
     }
 
-    /// Forgets the producers of a topic that is gone. Its epochs are not given again: a producer of an older
-    /// topic of the same name must not pass for one of the new topic.
+    /// Forgets the producers of a deleted topic. Their epochs are not reused, so that an old producer cannot be
+    /// mistaken for one of a new topic with the same name.
     pub(super) fn forget_producers_of(&mut self, topic: &TopicName, effects: &mut Vec<Effect>) {
         let gone: Vec<NamedProducer> = self.producers_of(topic).cloned().collect();
         for producer in gone {

@@ -1,4 +1,6 @@
-//! Why the control group refuses a change.
+//! The reasons for which the control group refuses a change.
+//!
+//! Refusals are stored, so read `wording.rs` before changing any text that goes into one.
 
 use meridian_model::{NameError, Region};
 use serde::{Deserialize, Serialize};
@@ -6,19 +8,19 @@ use serde::{Deserialize, Serialize};
 /// A definite refusal: nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ControlRefusal {
-    /// There is no such thing.
+    /// The resource does not exist.
     #[error("{resource} does not exist")]
     NotFound {
         /// Its resource name.
         resource: String,
     },
-    /// It is there already.
-    #[error("{resource} exists already")]
+    /// The resource already exists.
+    #[error("{resource} already exists")]
     AlreadyExists {
         /// Its resource name.
         resource: String,
     },
-    /// A field can never be accepted like this.
+    /// A field has a value that can never be accepted.
     #[error("{field}: {why}")]
     Invalid {
         /// The field, as the API spells it.
@@ -26,46 +28,49 @@ pub enum ControlRefusal {
         /// What is wrong with it.
         why: String,
     },
-    /// The state does not allow it now: another version, being deleted, not empty.
+    /// The current state forbids the change: for example the version differs, or the resource is being deleted or not
+    /// empty.
     #[error("{why}")]
     Conflict {
-        /// What is in the way.
+        /// The reason.
         why: String,
     },
-    /// The region holds as many as it may.
-    #[error("{what}: the most is {max}")]
+    /// A limit is reached.
+    #[error("{what}: the limit is {max}")]
     Limit {
-        /// Of what.
+        /// The kind of resource that is limited.
         what: String,
-        /// The bound.
+        /// The limit, inclusive.
         max: u64,
     },
-    /// Each copy of a partition needs a node of its own.
-    #[error("{need} copies need as many nodes, {have} are too few: add nodes first, or ask for fewer copies")]
+    /// Each replica of a partition needs its own node.
+    #[error(
+        "{need} replicas need as many nodes, and {have} are too few: add nodes first, or lower the replication factor"
+    )]
     NotEnoughNodes {
-        /// Copies asked for.
+        /// The replication factor.
         need: u32,
-        /// Nodes there are.
+        /// The number of eligible nodes.
         have: u32,
     },
     /// The cluster has not been formed.
     #[error("the cluster has not been formed")]
     NotFormed,
-    /// Nobody else would be left to lead.
-    #[error("nobody else could lead {what}: first undo the drain of another node, or add nodes")]
+    /// No other node would be left to lead.
+    #[error("no other node could lead {what}: first undo the drain of another node, or add nodes")]
     LastToLead {
-        /// What, such as a partition.
+        /// The partition, or the region as a whole.
         what: String,
     },
-    /// Another region decides what the tenant shares.
+    /// Another region is the home of the tenant's shared metadata.
     #[error(
-        "what {tenant} shares has its home in {home}: make this change there, or where {home} is lost, \
+        "tenant {tenant} has its home in {home}: make this change there or, if {home} is lost, \
          make this region the home with `meridian geo home promote {tenant}`"
     )]
     OtherHome {
-        /// Whose namespace.
+        /// The tenant.
         tenant: String,
-        /// The region that decides.
+        /// The home region.
         home: Region,
     },
 }
@@ -101,7 +106,7 @@ impl ControlRefusal {
         ControlRefusal::Conflict { why: why.into() }
     }
 
-    /// Refuses one more of `what` where there are `have` already.
+    /// Refuses to add one more of `what` if `have` has reached `max`.
     pub(super) fn at_limit(what: &str, have: usize, max: usize) -> Result<(), Self> {
         if have < max { Ok(()) } else { Err(ControlRefusal::Limit { what: what.into(), max: max as u64 }) }
     }
@@ -115,6 +120,6 @@ impl From<NameError> for ControlRefusal {
             | NameError::Character { field, .. } => *field,
             NameError::Shape { .. } => "topic",
         };
-        ControlRefusal::invalid(field, error.to_string())
+        ControlRefusal::invalid(field, super::wording::stored_name_error(&error))
     }
 }

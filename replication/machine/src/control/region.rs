@@ -1,4 +1,4 @@
-//! The region that the cluster is, and where the messages of its namespaces go.
+//! The cluster's region, and the regions that its namespaces replicate to.
 
 use meridian_model::link::NamespaceRegions;
 use meridian_model::{Region, RegionSet, limits};
@@ -8,7 +8,7 @@ use super::row::{Stored, join_key};
 use super::{ControlDone, ControlMachine, ControlRefusal};
 use crate::{Effect, Table};
 
-/// The cluster's region, as kept.
+/// The row of the cluster's region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct NamedRegion {
     pub(super) region: Region,
@@ -22,7 +22,7 @@ impl Stored for NamedRegion {
     }
 }
 
-/// What one namespace says. A namespace that says nothing has no row.
+/// The row of one namespace. A namespace without this setting has no row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RegionsOfNamespace {
     pub(super) tenant: String,
@@ -38,23 +38,23 @@ impl Stored for RegionsOfNamespace {
     }
 }
 
-/// The resource name of what a namespace says.
+/// The resource name of a namespace's region settings.
 pub(super) fn resource(tenant: &str, namespace: &str) -> String {
     format!("{}/regions", super::tenant::namespace_resource(tenant, namespace))
 }
 
 impl ControlMachine {
-    /// The region that this cluster is, once its nodes have said so.
+    /// The cluster's region, once it has been set.
     pub fn region(&self) -> Option<&Region> {
         self.region.as_ref()
     }
 
-    /// Where the messages of a namespace go. `None`: nowhere.
+    /// A namespace's region settings, or `None` if it has none and is not replicated.
     pub fn namespace_regions(&self, tenant: &str, namespace: &str) -> Option<&NamespaceRegions> {
         self.namespace_regions.get(&(tenant.to_owned(), namespace.to_owned()))
     }
 
-    /// Every namespace that says where its messages go: tenant, name, and what it says.
+    /// All region settings, each with its tenant and namespace.
     pub fn all_namespace_regions(&self) -> impl Iterator<Item = (&str, &str, &NamespaceRegions)> {
         let all = self.namespace_regions.iter();
         all.map(|((tenant, namespace), regions)| (tenant.as_str(), namespace.as_str(), regions))
@@ -67,7 +67,7 @@ impl ControlMachine {
     ) -> Result<ControlDone, ControlRefusal> {
         match &self.region {
             Some(named) if named != region && !planted!(RegionRenamed) => {
-                let why = format!("this cluster is the region {named}, and regions are not renamed");
+                let why = format!("this cluster is the region {named}, and a region cannot be renamed");
                 Err(ControlRefusal::conflict(why))
             }
             Some(named) if named == region => Ok(ControlDone::Changed),
@@ -79,7 +79,7 @@ impl ControlMachine {
         }
     }
 
-    /// The own region. Refused where there is none: then nothing can be said of others.
+    /// The local region. Refuses if there is none, because all other geo settings depend on it.
     pub(super) fn here(&self) -> Result<&Region, ControlRefusal> {
         let why = "this cluster has no region: name it, with `region` under `[geo]` on each node";
         self.region.as_ref().ok_or_else(|| ControlRefusal::conflict(why))
@@ -110,7 +110,7 @@ impl ControlMachine {
         Ok(ControlDone::Changed)
     }
 
-    /// The namespace is gone.
+    /// Removes the region settings of a deleted namespace.
     pub(super) fn forget_regions_of(&mut self, tenant: &str, namespace: &str, effects: &mut Vec<Effect>) {
         let key = (tenant.to_owned(), namespace.to_owned());
         let known = self.namespace_regions.remove(&key).filter(|_| !planted!(KeepsRegionsOfDeleted));
@@ -120,7 +120,7 @@ impl ControlMachine {
     }
 }
 
-/// Regions by name, this one among them, each of which is allowed.
+/// Checks that `regions` lists regions by name, includes the local one, and has only allowed ones.
 fn check_sets(here: &Region, regions: &RegionSet, allowed: &RegionSet) -> Result<(), ControlRefusal> {
     let most = limits::REGIONS_MAX;
     for (field, set) in [("regions", regions), ("allowed", allowed)] {

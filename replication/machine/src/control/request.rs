@@ -10,18 +10,18 @@ use super::tenant::{namespace_resource, tenant_resource};
 use super::{ControlChange, ControlRefusal, ControlReply, link, policy, region, subscription};
 use crate::{Effect, Table};
 
-/// The longest name of a resource that can exist is shorter: what is longer was refused, and is not kept.
+/// Longer than any valid resource name. A request with a longer one is refused and not remembered.
 const RESOURCE_BYTES_MAX: usize = 8 * limits::NAME_BYTES_MAX;
 
 /// A request and its reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Remembered {
-    /// Counts up: the oldest is forgotten first.
+    /// An increasing number. The lowest is evicted first.
     number: u64,
     /// The tenant within which the id is unique, so that no tenant learns of another's requests. Empty: the operator.
     tenant: String,
     request_id: String,
-    /// What was asked, and of what: another request under the same id is a mistake.
+    /// The kind of change. Together with `resource`, it detects the reuse of an id for a different request.
     kind: u8,
     resource: String,
     reply: ControlReply,
@@ -39,14 +39,14 @@ impl Stored for Remembered {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Requests {
     by_number: BTreeMap<u64, Remembered>,
-    /// Follows from `by_number`: (tenant, request id) to number.
+    /// Maps tenant and request id to number. Derived from `by_number`.
     by_id: BTreeMap<(String, String), u64>,
 }
 
 impl Requests {
-    /// The first reply to this request. A refusal where the id cannot be used for it. `None`: a new request.
+    /// Returns the first reply to this request, a refusal if the id is unusable, or `None` for a new request.
     pub(super) fn recall(&self, change: &ControlChange) -> Option<Result<ControlReply, ControlRefusal>> {
-        let asked = Asked::of(change)?;
+        let asked = RequestKey::of(change)?;
         if asked.request_id.len() > limits::NAME_BYTES_MAX {
             return Some(Err(ControlRefusal::invalid("request_id", "the id is too long")));
         }
@@ -58,7 +58,7 @@ impl Requests {
         Some(Ok(first.reply.clone()))
     }
 
-    /// Remembers a reply and forgets the oldest. Whether there was anything to remember.
+    /// Remembers a reply and evicts the oldest above the limit. Returns whether the change is one that is remembered.
     pub(super) fn remember(
         &mut self,
         number: u64,
@@ -67,7 +67,7 @@ impl Requests {
         requests_max: usize,
         effects: &mut Vec<Effect>,
     ) -> bool {
-        let Some(asked) = Asked::of(change) else { return false };
+        let Some(asked) = RequestKey::of(change) else { return false };
         let remembered = Remembered {
             number,
             tenant: asked.tenant.to_owned(),
@@ -86,12 +86,12 @@ impl Requests {
         true
     }
 
-    /// Whether every number was given before `next`, and every id once.
+    /// Whether every number is below `next` and every id is unique.
     pub(super) fn agree(&self, next: u64) -> bool {
         self.by_id.len() == self.by_number.len() && self.by_number.keys().all(|number| *number < next)
     }
 
-    /// Takes up a stored request.
+    /// Adds a request to the in-memory maps.
     pub(super) fn insert(&mut self, remembered: Remembered) {
         let id = (remembered.tenant.clone(), remembered.request_id.clone());
         self.by_id.insert(id, remembered.number);
@@ -99,24 +99,34 @@ impl Requests {
     }
 }
 
+/// The resource that a client's request targets. `None` for other changes, and for a name too long to exist.
+pub(super) fn resource_of(change: &ControlChange) -> Option<String> {
+    RequestKey::with_any_id(change).map(|asked| asked.resource)
+}
+
 /// What identifies a request.
-struct Asked<'a> {
+struct RequestKey<'a> {
     request_id: &'a str,
     tenant: &'a str,
     resource: String,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> RequestKey<'a> {
     /// `None` for a change that is not remembered.
     fn of(change: &'a ControlChange) -> Option<Self> {
+        Self::with_any_id(change).filter(|asked| !asked.request_id.is_empty())
+    }
+
+    /// Like `of`, but also for a request without an id.
+    fn with_any_id(change: &'a ControlChange) -> Option<Self> {
         let (request_id, tenant, resource) = match change {
             ControlChange::Form { .. }
             | ControlChange::RegisterNode { .. }
             | ControlChange::FinishDelete { .. }
             | ControlChange::TrimLog { .. }
-            | ControlChange::SetDuty { .. }
+            | ControlChange::SetNodeState { .. }
             | ControlChange::ForgetNode { .. }
-            | ControlChange::MoveCopy { .. }
+            | ControlChange::MoveReplica { .. }
             | ControlChange::FinishMove { .. }
             | ControlChange::PreferLeader { .. }
             | ControlChange::NameRegion { .. }
@@ -167,7 +177,7 @@ impl<'a> Asked<'a> {
                 (request_id, topic.tenant(), topic.resource())
             }
         };
-        (!request_id.is_empty() && resource.len() <= RESOURCE_BYTES_MAX).then_some(Self {
+        (resource.len() <= RESOURCE_BYTES_MAX).then_some(Self {
             request_id,
             tenant: if planted!(RequestsCrossTenants) { "" } else { tenant },
             resource,

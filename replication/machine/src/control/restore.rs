@@ -1,4 +1,4 @@
-//! Making the control machine of its rows.
+//! Restores the control state machine from its rows, and validates them.
 
 use std::collections::BTreeSet;
 
@@ -8,12 +8,12 @@ use meridian_model::topology::{NodeRecord, Topic};
 
 use super::core::Core;
 use super::delivery::TopicDelivery;
-use super::duty::DutyRow;
-use super::home::{Ledger, Revision, StandingRow, TenantHome};
+use super::home::{HomeStatusRow, Ledger, Revision, TenantHome};
 use super::idling::IdlingInNamespace;
 use super::log::ControlLog;
 use super::lost::LostRegion;
 use super::moves::Leaving;
+use super::node_state::NodeStateRow;
 use super::policy::PolicyOfNamespace;
 use super::producer::NamedProducer;
 use super::region::{NamedRegion, RegionsOfNamespace};
@@ -27,7 +27,7 @@ use super::{Bounds, ControlMachine};
 use crate::{CorruptState, Row, Table};
 
 impl ControlMachine {
-    /// The machine whose effects left these rows, in any order. No rows: a new machine.
+    /// Restores the state from its rows, in any order. Without rows it returns a new state machine.
     pub fn restore(rows: impl IntoIterator<Item = Row>) -> Result<Self, CorruptState> {
         Self::restore_with_bounds(rows, Bounds::default())
     }
@@ -55,48 +55,48 @@ impl ControlMachine {
         Ok(machine)
     }
 
-    /// Ids are given once, and rows that stand for something stand for something that is there.
+    /// Checks that ids are unique and that every reference has a target.
     fn agree(&self) -> Result<(), CorruptState> {
         let Core { applied_index, next_group, next_replica, next_request, .. } = self.core;
         CorruptState::countable(Table::Core, [applied_index, next_group, next_replica, next_request])?;
         let placements = self.topics.values().map(|topic| topic.partitions.len()).sum::<usize>();
         if placements != self.groups.len() || !self.groups.keys().all(|group| group.0 < next_group) {
-            return Err(CorruptState::row(Table::Topic, "a group that was not given, or was given twice"));
+            return Err(CorruptState::row(Table::Topic, "a group id is unallocated or duplicated"));
         }
         if self.core.cluster.is_none() && !(self.nodes.is_empty() && self.topics.is_empty()) {
-            return Err(CorruptState::row(Table::Core, "nodes or topics of a cluster that was not formed"));
+            return Err(CorruptState::row(Table::Core, "nodes or topics exist before the cluster is formed"));
         }
         if !self.moves.keys().all(|(group, _)| self.groups.contains_key(group)) {
-            return Err(CorruptState::row(Table::Move, "a copy of a group that is gone"));
+            return Err(CorruptState::row(Table::Move, "the replica's group does not exist"));
         }
-        self.copies_agree()?;
+        self.replicas_agree()?;
         self.subscriptions_agree()?;
         if !self.sharing_agrees() {
             return Err(CorruptState::row(
                 Table::SharedSubscription,
-                "of a subscription or region that is not there",
+                "the subscription or the region does not exist",
             ));
         }
         if !self.lost.keys().all(|region| self.links.contains_key(region)) {
-            return Err(CorruptState::row(Table::LostRegion, "of a region without a link"));
+            return Err(CorruptState::row(Table::LostRegion, "the region has no link"));
         }
         if !self.deliveries.keys().all(|topic| self.topics.contains_key(topic)) {
-            return Err(CorruptState::row(Table::TopicDelivery, "of a topic that is gone"));
+            return Err(CorruptState::row(Table::TopicDelivery, "the topic does not exist"));
         }
         if !self.namespace_policies.keys().all(|key| self.namespaces.contains_key(key)) {
-            return Err(CorruptState::row(Table::NamespacePolicy, "of a namespace that is gone"));
+            return Err(CorruptState::row(Table::NamespacePolicy, "the namespace does not exist"));
         }
         if !self.namespace_idling.keys().all(|key| self.namespaces.contains_key(key)) {
-            return Err(CorruptState::row(Table::NamespaceIdling, "of a namespace that is gone"));
+            return Err(CorruptState::row(Table::NamespaceIdling, "the namespace does not exist"));
         }
         self.regions_agree()?;
         if !self.requests.agree(next_request) {
-            return Err(CorruptState::row(Table::Request, "a number or an id that was given twice"));
+            return Err(CorruptState::row(Table::Request, "a request number or id is duplicated"));
         }
         Ok(())
     }
 
-    /// Each subscription has a topic that is there, and an id that was given to it alone.
+    /// Checks that each subscription has an existing topic and a unique, allocated id.
     fn subscriptions_agree(&self) -> Result<(), CorruptState> {
         let mut given = BTreeSet::new();
         let sound = self.subscriptions.values().all(|subscription| {
@@ -104,50 +104,56 @@ impl ControlMachine {
                 && (1..=self.core.applied_index).contains(&subscription.id.0)
                 && given.insert(subscription.id)
         });
-        let why = "a subscription of a topic that is gone, or whose id was not given, or was given twice";
+        let why = "the topic does not exist, or the subscription id is unallocated or duplicated";
         if sound { Ok(()) } else { Err(CorruptState::row(Table::TopicSubscription, why)) }
     }
 
-    /// Whatever is said of regions is said in one, of others, and of namespaces that are there.
+    /// Checks that geo settings exist only with a local region, link to other regions, and belong to existing
+    /// namespaces.
     fn regions_agree(&self) -> Result<(), CorruptState> {
         let said = !self.links.is_empty()
             || !self.namespace_regions.is_empty()
             || self.routes.is_some()
             || !self.homes.is_empty();
         if said && self.region.is_none() {
-            return Err(CorruptState::row(Table::NamedRegion, "other regions of a cluster that is in none"));
+            return Err(CorruptState::row(
+                Table::NamedRegion,
+                "geo settings exist, but the cluster has no region",
+            ));
         }
         if self.region.as_ref().is_some_and(|here| self.links.contains_key(here)) {
-            return Err(CorruptState::row(Table::Link, "a link to the own region"));
+            return Err(CorruptState::row(Table::Link, "a link leads to the local region"));
         }
         match self.namespace_regions.keys().all(|key| self.namespaces.contains_key(key)) {
             true => Ok(()),
-            false => Err(CorruptState::row(Table::NamespaceRegions, "of a namespace that is gone")),
+            false => Err(CorruptState::row(Table::NamespaceRegions, "the namespace does not exist")),
         }
     }
 
-    /// Each copy has an id that was given to it alone, and each of a partition a node; one of these should lead.
-    fn copies_agree(&self) -> Result<(), CorruptState> {
+    /// Checks that replica ids are allocated and unique, and that a partition's replicas are on distinct nodes that
+    /// include the preferred leader.
+    fn replicas_agree(&self) -> Result<(), CorruptState> {
         let placements = || self.topics.values().flat_map(|topic| &topic.partitions);
         let sound = placements().all(|placement| {
-            let nodes: BTreeSet<NodeId> = placement.replicas.iter().map(|copy| copy.node).collect();
+            let nodes: BTreeSet<NodeId> = placement.replicas.iter().map(|member| member.node).collect();
             nodes.len() == placement.replicas.len() && nodes.contains(&placement.preferred_leader)
         });
         if !sound {
-            return Err(CorruptState::row(Table::Topic, "copies that are not each on a node of its own"));
+            return Err(CorruptState::row(
+                Table::Topic,
+                "two replicas share a node, or the preferred leader has none",
+            ));
         }
-        let copies = placements().flat_map(|placement| &placement.replicas).chain(self.moves.values());
+        let held = placements().flat_map(|placement| &placement.replicas).chain(self.moves.values());
         let control = self.nodes.values().map(|record| record.control_replica);
         let mut given = BTreeSet::new();
-        let unique = copies
-            .map(|copy| copy.replica)
+        let unique = held
+            .map(|member| member.replica)
             .chain(control)
             .all(|id| id.0 < self.core.next_replica && given.insert(id));
         match unique {
             true => Ok(()),
-            false => {
-                Err(CorruptState::row(Table::Topic, "a copy whose id was not given, or was given twice"))
-            }
+            false => Err(CorruptState::row(Table::Topic, "a replica id is unallocated or duplicated")),
         }
     }
 
@@ -174,13 +180,13 @@ impl ControlMachine {
                 let producer = NamedProducer::decode(row)?;
                 self.producers.insert((producer.topic.clone(), producer.name.clone()), producer);
             }
-            Table::NodeDuty => {
-                let DutyRow { node, duty } = DutyRow::decode(row)?;
-                self.duties.insert(node, duty);
+            Table::NodeState => {
+                let NodeStateRow { node, node_state } = NodeStateRow::decode(row)?;
+                self.node_states.insert(node, node_state);
             }
             Table::Move => {
-                let Leaving { group, copy } = Leaving::decode(row)?;
-                self.moves.insert((group, copy.replica), copy);
+                let Leaving { group, member } = Leaving::decode(row)?;
+                self.moves.insert((group, member.replica), member);
             }
             Table::TopicSubscription => {
                 let subscription = Subscription::decode(row)?;
@@ -206,7 +212,7 @@ impl ControlMachine {
         Ok(())
     }
 
-    /// A row about other regions, and what is shared with them.
+    /// Loads a row of geo-replication state.
     fn take_up_of_regions(&mut self, row: &Row) -> Result<(), CorruptState> {
         match row.table {
             Table::NamedRegion => self.region = Some(NamedRegion::decode(row)?.region),
@@ -223,9 +229,9 @@ impl ControlMachine {
                 let home = TenantHome::decode(row)?;
                 self.homes.insert(home.tenant.clone(), home);
             }
-            Table::Standing => {
-                let StandingRow { subject, standing } = StandingRow::decode(row)?;
-                self.standings.insert(subject, standing);
+            Table::HomeStatus => {
+                let HomeStatusRow { subject, home_status } = HomeStatusRow::decode(row)?;
+                self.home_statuses.insert(subject, home_status);
             }
             Table::Revision => {
                 let revision = Revision::decode(row)?;

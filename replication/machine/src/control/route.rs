@@ -1,4 +1,4 @@
-//! By which regions messages go: an operator's table, or where there is none, from each region to each other one.
+//! Routes between regions: the operator's route table or, without one, a full mesh.
 
 use std::collections::BTreeSet;
 
@@ -8,13 +8,13 @@ use meridian_model::{Region, RegionSet, limits};
 use serde::{Deserialize, Serialize};
 
 use super::row::Stored;
-use super::{ControlDone, ControlMachine, ControlRefusal};
+use super::{ControlDone, ControlMachine, ControlRefusal, wording};
 use crate::{CorruptState, Effect, Table};
 
 /// The epoch of the full mesh, where no table was set.
 pub const MESH_EPOCH: RouteEpoch = RouteEpoch(1);
 
-/// An operator's table, as kept.
+/// The row of the route table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RouteTable {
     pub(super) epoch: RouteEpoch,
@@ -32,8 +32,8 @@ impl Stored for RouteTable {
 
 impl RouteTable {
     pub(super) fn into_routes(self) -> Result<(RouteEpoch, Routes), CorruptState> {
-        let routes =
-            Routes::new(self.legs).map_err(|_| CorruptState::row(Self::TABLE, "no table of routes"))?;
+        let routes = Routes::new(self.legs)
+            .map_err(|_| CorruptState::row(Self::TABLE, "the route table is invalid"))?;
         Ok((self.epoch, routes))
     }
 }
@@ -44,18 +44,18 @@ pub enum RegionsError {
     /// The namespace does not replicate there.
     #[error("the namespace does not replicate to {0:?}")]
     NotReplicated(String),
-    /// On the way there lies a region that is not named.
+    /// A route passes through a region that the batch does not name.
     #[error(transparent)]
     OmitsHop(#[from] meridian_geo_protocol::OmitsHop),
 }
 
 impl ControlMachine {
-    /// The table in force, and its epoch. No table: full mesh.
+    /// The current route epoch and table. Without a table the regions form a full mesh.
     pub fn routes(&self) -> (RouteEpoch, Option<&Routes>) {
         self.routes.as_ref().map_or((MESH_EPOCH, None), |(epoch, routes)| (*epoch, Some(routes)))
     }
 
-    /// Who ships the messages of an origin to a destination. `None`: they do not go there.
+    /// The region that sends the messages of `origin` to `destination`, or `None` if there is no route.
     pub fn upstream<'a>(&'a self, origin: &'a Region, destination: &'a Region) -> Option<&'a Region> {
         match &self.routes {
             Some((_, routes)) => routes.upstream(origin, destination),
@@ -63,14 +63,14 @@ impl ControlMachine {
         }
     }
 
-    /// The other regions that get what is published here in a namespace, over whatever ways.
+    /// The other regions that receive a namespace's locally published messages, directly or through relays.
     pub fn destinations_of(&self, tenant: &str, namespace: &str) -> Vec<&Region> {
         let Some(here) = self.region() else { return Vec::new() };
         let named = self.named(tenant, namespace);
         named.filter(|other| self.upstream(here, other).is_some()).collect()
     }
 
-    /// The other regions that this one ships the messages of an origin to in a namespace, its own or another's.
+    /// The regions to which this one sends a namespace's messages from `origin`, which may be the local region.
     pub fn downstreams_of(&self, origin: &Region, tenant: &str, namespace: &str) -> Vec<&Region> {
         let Some(here) = self.region() else { return Vec::new() };
         let named = self.named(tenant, namespace);
@@ -86,7 +86,7 @@ impl ControlMachine {
         only.into_iter().flatten()
     }
 
-    /// Whether a batch of a namespace may be for the regions that it names. None: as the namespace says.
+    /// Checks the regions that a batch names. An empty list means the namespace's regions.
     pub fn check_named(&self, tenant: &str, namespace: &str, named: &[String]) -> Result<(), RegionsError> {
         if named.is_empty() {
             return Ok(());
@@ -129,12 +129,12 @@ impl ControlMachine {
         Ok(ControlDone::Changed)
     }
 
-    /// The ways out of this region as they are.
+    /// The current links and routes of this region.
     pub(super) fn ways<'a>(&'a self, here: &'a Region) -> Ways<'a> {
         Ways { here, linked: self.links.keys().collect(), routes: self.routes().1 }
     }
 
-    /// The first namespace whose messages these ways do not carry, and why.
+    /// The first namespace that `ways` cannot replicate, with the reason.
     pub(super) fn first_stranded(&self, ways: &Ways<'_>) -> Option<(&str, &str, String)> {
         self.all_namespace_regions().find_map(|(tenant, namespace, NamespaceRegions { regions, .. })| {
             ways.carry(regions).err().map(|why| (tenant, namespace, why))
@@ -142,7 +142,7 @@ impl ControlMachine {
     }
 }
 
-/// The ways out of a region: as they are, or as they would be after a change.
+/// The links and routes of a region, either current or as a change would leave them.
 pub(super) struct Ways<'a> {
     here: &'a Region,
     linked: BTreeSet<&'a Region>,
@@ -155,7 +155,7 @@ impl Ways<'_> {
         self
     }
 
-    /// Whether the messages of a namespace get to each of its regions, and those of each get here.
+    /// Checks that each of a namespace's regions has a route to or from this one, with the links that it needs.
     pub(super) fn carry(&self, regions: &RegionSet) -> Result<(), String> {
         let RegionSet::Only(named) = regions else { return Ok(()) };
         for other in named.iter().filter(|other| *other != self.here) {
@@ -175,10 +175,10 @@ impl Ways<'_> {
         let routes = self.routes.filter(|_| !planted!(SetOmitsHop));
         routes
             .map_or(Ok(()), |routes| routes.check_set(self.here, regions))
-            .map_err(|omits| omits.to_string())
+            .map_err(|omits| wording::stored_omitted_hop(&omits))
     }
 
-    /// The neighbours by which this region and the other one are connected: on the way there, and on the way back.
+    /// The neighbouring regions on the routes to and from `other`.
     fn steps<'a>(&'a self, other: &'a Region) -> Vec<&'a Region> {
         let Some(routes) = self.routes else { return vec![other] };
         let there = routes.upstream(self.here, other);
@@ -187,7 +187,7 @@ impl Ways<'_> {
     }
 }
 
-/// A table in which every message arrives, and which is about this region too.
+/// Checks that the table delivers every message and includes this region.
 fn check_table(here: &Region, legs: &[Leg]) -> Result<Routes, ControlRefusal> {
     let ends = legs.iter().flat_map(|leg| [&leg.origin, &leg.destination, &leg.upstream]);
     let regions: BTreeSet<&Region> = ends.collect();
@@ -201,5 +201,6 @@ fn check_table(here: &Region, legs: &[Leg]) -> Result<Routes, ControlRefusal> {
             format!("none of them is about {here}, which this region is"),
         ));
     }
-    Routes::new(legs.iter().cloned()).map_err(|error| ControlRefusal::invalid("legs", error.to_string()))
+    Routes::new(legs.iter().cloned())
+        .map_err(|error| ControlRefusal::invalid("legs", wording::stored_route_error(&error)))
 }

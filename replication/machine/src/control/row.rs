@@ -8,9 +8,9 @@ use crate::{CorruptState, Effect, Row, Table};
 /// The format of every row of the control group.
 const VERSION: u8 = 1;
 
-/// Something kept as one row.
+/// A value that is stored as one row.
 pub(super) trait Stored: Serialize + DeserializeOwned {
-    /// Where it is kept.
+    /// The table that holds it.
     const TABLE: Table;
 
     /// Its key within the table.
@@ -28,7 +28,7 @@ pub(super) trait Stored: Serialize + DeserializeOwned {
         Effect::Delete { table: Self::TABLE, key: self.key() }
     }
 
-    /// Reads the row, and checks that it stands under its own key.
+    /// Decodes a row and checks that it is stored under the right key.
     fn decode(row: &Row) -> Result<Self, CorruptState> {
         let corrupt = |why| CorruptState::row(Self::TABLE, why);
         let (version, bytes) = row.value.split_first().ok_or(corrupt("empty"))?;
@@ -38,10 +38,10 @@ pub(super) trait Stored: Serialize + DeserializeOwned {
         let (value, rest) =
             postcard::take_from_bytes::<Self>(bytes).map_err(|_| corrupt("does not decode"))?;
         if !rest.is_empty() {
-            return Err(corrupt("bytes left over"));
+            return Err(corrupt("trailing bytes"));
         }
         if value.key() != row.key {
-            return Err(corrupt("stands under another key"));
+            return Err(corrupt("stored under the wrong key"));
         }
         Ok(value)
     }

@@ -1,7 +1,7 @@
-//! Subscriptions that regions share: which birth of a name this is, and which ones were ended.
+//! Replicated subscriptions: their identities across regions, and records of deleted ones.
 //!
-//! Names are what regions share, ids are not. So that a subscription that was deleted in one region does not come back from
-//! another one, each has a birth: where and when somebody created it. Of two births of one name the older stays.
+//! Regions share a subscription's name but not its id. To keep another region from recreating a deleted subscription,
+//! each has a birth: where and when it was created. Of two births with the same name, the older wins.
 
 use meridian_model::TopicName;
 use meridian_model::subscription::Birth;
@@ -12,7 +12,7 @@ use super::subscription::resource;
 use super::{BeginAt, ControlDone, ControlMachine, ControlRefusal, SubscriptionSettings};
 use crate::{Effect, Table};
 
-/// A shared subscription of a topic here.
+/// The row of a replicated subscription.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SharedSubscription {
     topic: TopicName,
@@ -28,11 +28,11 @@ impl Stored for SharedSubscription {
     }
 }
 
-/// One that was deleted here.
+/// The record of a replicated subscription that was deleted here.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct EndedSubscription {
     pub(super) birth: Birth,
-    /// The control index of that.
+    /// The control index of the deletion.
     pub(super) ended_at: u64,
 }
 
@@ -45,17 +45,17 @@ impl Stored for EndedSubscription {
 }
 
 impl ControlMachine {
-    /// The birth of a subscription that regions share. `None`: there is none, or it belongs to this region alone.
+    /// The birth of a replicated subscription. `None` if the subscription does not exist or is local.
     pub fn subscription_birth(&self, topic: &TopicName, name: &str) -> Option<&Birth> {
         self.shared.get(&(topic.clone(), name.to_owned()))
     }
 
-    /// Whether a shared subscription was deleted here. Only the latest of them are remembered.
+    /// Whether a replicated subscription was deleted here. Only the most recent deletions are remembered.
     pub fn has_ended(&self, birth: &Birth) -> bool {
         self.ended.contains_key(birth)
     }
 
-    /// Creates a subscription that regions share. `birth`: as another region told; `None`: it is born here, now.
+    /// Creates a replicated subscription. `birth` comes from another region, or is `None` if it originates here.
     pub(super) fn share_subscription(
         &mut self,
         (topic, name): (&TopicName, &str),
@@ -78,7 +78,8 @@ impl ControlMachine {
         Ok(created)
     }
 
-    /// A shared subscription must hold back retention: where nobody consumes it, nothing else would.
+    /// Checks that a replicated subscription stays durable. In a region without consumers, nothing else holds back
+    /// retention.
     pub(super) fn check_shared(
         &self,
         topic: &TopicName,
@@ -88,7 +89,7 @@ impl ControlMachine {
         if self.subscription_birth(topic, name).is_some() { check_durable(settings) } else { Ok(()) }
     }
 
-    /// A subscription was deleted. Another region may still tell of it.
+    /// Records the deletion of a replicated subscription, which another region may still announce.
     pub(super) fn end_shared(&mut self, topic: &TopicName, name: &str, effects: &mut Vec<Effect>) {
         let Some(birth) = self.forget_shared(topic, name, effects) else { return };
         let ended = EndedSubscription { birth, ended_at: self.core.applied_index };
@@ -108,7 +109,7 @@ impl ControlMachine {
         }
     }
 
-    /// A subscription is gone, and what other regions have of it is their business. Gives its birth, if they have it.
+    /// Removes a subscription's birth without recording a deletion. Returns the birth if it was replicated.
     pub(super) fn forget_shared(
         &mut self,
         topic: &TopicName,

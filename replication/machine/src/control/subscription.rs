@@ -1,7 +1,7 @@
-//! Subscriptions of topics: what every partition of the topic is to know of them.
+//! The subscriptions of topics, as the desired state for their partitions.
 //!
-//! Nothing is remembered of one that was deleted. Its id is the control index of its creation and is given once, so a
-//! partition holds one that is deleted if and only if the state here is at or past its id and does not list it.
+//! A deleted subscription leaves no record. Its id is the control index of its creation, so a partition's subscription
+//! is deleted if and only if the control state has reached that index and does not list it.
 
 use meridian_model::subscription::{Backoff, SubscriptionRules};
 use meridian_model::{Offset, SubscriptionId, TopicName, UnixMs, limits, name};
@@ -15,30 +15,31 @@ use crate::{Effect, Table};
 /// begins with their first message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BeginAt {
-    /// At the oldest message kept.
+    /// At the oldest retained message.
     Earliest,
-    /// Behind the newest message.
+    /// After the newest message.
     #[default]
     Latest,
     /// At the first message appended at or after this time.
     Time(UnixMs),
-    /// At this offset of each partition; at the oldest message kept, or behind the newest, where it lies beyond these.
+    /// At this offset of each partition, clamped to the retained range.
     Offset(Offset),
 }
 
 /// Settings of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscriptionSettings {
-    /// What every partition knows.
+    /// The rules that each partition applies.
     pub rules: SubscriptionRules,
-    /// Where messages go after their last attempt. Belongs together with `rules.attempts_max`.
+    /// The topic that receives a message after its last attempt. Set together with `rules.attempts_max`.
     pub dead_letter: Option<TopicName>,
-    /// Where messages go first after their last attempt, to be tried there as often again, later: a subscription of the
-    /// same name and settings there hands them on to `dead_letter`.
+    /// A topic that receives a message after its last attempt, for a later second round of attempts. A subscription
+    /// there with the same name and settings passes failures on to `dead_letter`.
     pub retry: Option<TopicName>,
     /// Whether retention waits for it.
     pub durable: bool,
-    /// Deleted after so long without a consumer, in milliseconds. `None`: never.
+    /// The subscription is deleted after this many milliseconds without a consumer. `None` uses the namespace's
+    /// default.
     pub idle_ms_max: Option<u64>,
 }
 
@@ -50,7 +51,8 @@ impl Default for SubscriptionSettings {
 }
 
 impl SubscriptionSettings {
-    /// Where messages of a topic go after their last attempt. The retry topic itself has no other one.
+    /// The destination of `topic`'s messages after their last attempt. The retry topic itself sends them to
+    /// `dead_letter`.
     pub fn letters_to(&self, topic: &TopicName) -> Option<&TopicName> {
         self.retry.as_ref().filter(|retry| *retry != topic).or(self.dead_letter.as_ref())
     }
@@ -59,17 +61,17 @@ impl SubscriptionSettings {
 /// A subscription of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subscription {
-    /// Of which topic.
+    /// The topic.
     pub topic: TopicName,
     /// Its name within the topic.
     pub name: String,
-    /// This life of the name.
+    /// The id, which a later subscription of the same name does not share.
     pub id: SubscriptionId,
-    /// Where it began.
+    /// The start position.
     pub begin: BeginAt,
     /// Its settings.
     pub settings: SubscriptionSettings,
-    /// Partitions that existed when it was created: in later ones it begins at their first message.
+    /// The number of partitions when it was created. In later partitions it starts at the first message.
     pub partitions: u32,
     /// The control index of its last change: the etag.
     pub version: u64,
@@ -192,7 +194,7 @@ impl ControlMachine {
         Ok(ControlDone::Changed)
     }
 
-    /// The subscriptions of a topic that is gone. Where that was this region's alone, others may go on with theirs.
+    /// Removes the subscriptions of a deleted topic. If the topic was local, other regions may keep theirs.
     pub(super) fn forget_subscriptions_of(&mut self, topic: &TopicName, effects: &mut Vec<Effect>) {
         let gone: Vec<Subscription> = self.subscriptions_of(topic).cloned().collect();
         let shared = self.is_shared(topic.tenant(), topic.namespace());
@@ -215,7 +217,7 @@ impl ControlMachine {
         self.subscriptions.get_mut(&key).ok_or_else(|| ControlRefusal::not_found(resource(topic, name)))
     }
 
-    /// What leaves the topic goes to another topic of the same tenant, which must be there.
+    /// Checks that the dead-letter and retry topics exist and belong to the same tenant.
     fn check_destinations(
         &mut self,
         topic: &TopicName,

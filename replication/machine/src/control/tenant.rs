@@ -9,12 +9,12 @@ use super::row::{Stored, join_key};
 use super::{ControlDone, ControlMachine, ControlRefusal};
 use crate::{Effect, Table};
 
-/// Someone who shares the cluster.
+/// A tenant of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenant {
     /// Its name.
     pub name: String,
-    /// When it was created, by the leader's stamp.
+    /// When it was created, by the leader's clock.
     pub created_at: UnixMs,
     /// The control index of its last change: the etag.
     pub version: u64,
@@ -23,11 +23,11 @@ pub struct Tenant {
 /// A tenant's group of topics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Namespace {
-    /// Whose it is.
+    /// The tenant.
     pub tenant: String,
     /// Its name within the tenant.
     pub name: String,
-    /// When it was created, by the leader's stamp.
+    /// When it was created, by the leader's clock.
     pub created_at: UnixMs,
     /// The control index of its last change: the etag.
     pub version: u64,
@@ -128,7 +128,7 @@ impl ControlMachine {
         self.forget_regions_of(tenant, name, effects);
         self.forget_policy_of(tenant, name, effects);
         self.forget_idling_in(tenant, name, effects);
-        self.forget_standing(Subject::namespace(tenant, name), effects);
+        self.forget_home_status(Subject::namespace(tenant, name), effects);
         self.forget_revision(&Subject::namespace(tenant, name), effects);
         Ok(ControlDone::Changed)
     }

@@ -1,12 +1,12 @@
-//! Topics: created with their partitions placed, grown, and deleted in two steps.
+//! Creates topics, adds partitions, and deletes topics in two steps.
 
 use std::collections::BTreeMap;
 
 use meridian_model::topology::{Placement, Replica, Retention, Topic};
 use meridian_model::{GroupId, LogId, NodeId, TopicName};
 
-use super::duty::Duty;
 use super::home::Subject;
+use super::node_state::NodeState;
 use super::placement::{Assignment, Candidate, assign};
 use super::row::{Stored, join_key};
 use super::{ControlDone, ControlMachine, ControlRefusal};
@@ -130,7 +130,7 @@ impl ControlMachine {
         let topic = self.topics.get(name).ok_or_else(|| ControlRefusal::not_found(name.resource()))?;
         check_version(topic, expected_version)?;
         if !topic.deleting && !planted!(FinishesLive) {
-            return Err(ControlRefusal::conflict("the topic is not being deleted"));
+            return Err(ControlRefusal::conflict(format!("topic {name} is not being deleted")));
         }
         effects.push(topic.delete());
         for placement in &topic.partitions {
@@ -142,7 +142,7 @@ impl ControlMachine {
         self.forget_producers_of(name, effects);
         self.forget_subscriptions_of(name, effects);
         self.forget_delivery_of(name, effects);
-        self.forget_standing(Subject::topic(name), effects);
+        self.forget_home_status(Subject::topic(name), effects);
         self.forget_revision(&Subject::topic(name), effects);
         Ok(ControlDone::Changed)
     }
@@ -156,7 +156,7 @@ impl ControlMachine {
         }
     }
 
-    /// Places and mints new partitions. Nothing is minted when it is refused.
+    /// Places new partitions and allocates their ids. A refusal allocates nothing.
     fn place(
         &mut self,
         partitions: u32,
@@ -167,10 +167,26 @@ impl ControlMachine {
         if groups > self.bounds.groups_max {
             return Err(ControlRefusal::Limit { what: "partitions".into(), max: self.bounds.groups_max });
         }
-        let candidates = self.candidates(replication);
-        let assignments = assign(&candidates, partitions, replication)
-            .ok_or(ControlRefusal::NotEnoughNodes { need: replication, have: candidates.len() as u32 })?;
+        let assignments = self.assign_nodes(partitions, replication)?;
         Ok(assignments.into_iter().map(|assignment| self.mint_placement(assignment, seed)).collect())
+    }
+
+    /// Chooses the nodes of new partitions. Fenced nodes only make up the replication factor, and never lead.
+    fn assign_nodes(&self, partitions: u32, replication: u32) -> Result<Vec<Assignment>, ControlRefusal> {
+        let too_few = |have: usize| ControlRefusal::NotEnoughNodes { need: replication, have: have as u32 };
+        let candidates = self.candidates(replication);
+        let unfenced = replication.min(candidates.len() as u32);
+        let mut assignments =
+            assign(&candidates, partitions, unfenced).ok_or_else(|| too_few(candidates.len()))?;
+        if unfenced < replication {
+            let fenced = self.nodes_with_load(|state| matches!(state, NodeState::Fenced { .. }));
+            let rest = assign(&fenced, partitions, replication - unfenced)
+                .ok_or_else(|| too_few(candidates.len() + fenced.len()))?;
+            for (assignment, rest) in assignments.iter_mut().zip(rest) {
+                assignment.replicas.extend(rest.replicas);
+            }
+        }
+        Ok(assignments)
     }
 
     fn mint_placement(&mut self, assignment: Assignment, seed: u128) -> Placement {
@@ -181,21 +197,26 @@ impl ControlMachine {
             incarnation: self.nodes.get(node).map(|n| n.incarnation).unwrap_or_default(),
         };
         let replicas: Vec<Replica> = assignment.replicas.iter().map(mint).collect();
-        let founders = replicas.iter().map(|r| r.replica).collect();
+        // A replica on a fenced disk never runs, so the group must be able to start without it.
+        let founders = replicas.iter().filter(|r| !self.is_fenced(r.node)).map(|r| r.replica).collect();
         Placement { group, log: log_id(seed, group), replicas, founders, preferred_leader: assignment.leader }
     }
 
-    /// The nodes that may get copies, with what they carry already: those that serve, and where they are too
-    /// few those that are drained for a while.
+    /// The nodes that may receive replicas, with their load: the serving nodes and, if those are too few, the draining
+    /// ones.
     fn candidates(&self, replication: u32) -> Vec<Candidate> {
-        let with = |duties: &[Duty]| {
-            let records = self.nodes.values().filter(|record| duties.contains(&self.duty(record.node)));
-            records.map(|record| (record.node, Candidate::idle(record))).collect::<BTreeMap<_, _>>()
-        };
-        let mut loads = with(&[Duty::Serving]);
-        if loads.len() < replication as usize || planted!(PlacesOnDrained) {
-            loads = with(&[Duty::Serving, Duty::Draining]);
+        let serving = self.nodes_with_load(|state| state == NodeState::Serving);
+        if serving.len() < replication as usize || planted!(PlacesOnDrained) {
+            return self.nodes_with_load(|state| matches!(state, NodeState::Serving | NodeState::Draining));
         }
+        serving
+    }
+
+    /// The nodes whose state is `wanted`, with their load, in order of their ids.
+    fn nodes_with_load(&self, wanted: impl Fn(NodeState) -> bool) -> Vec<Candidate> {
+        let records = self.nodes.values().filter(|record| wanted(self.node_state(record.node)));
+        let mut loads: BTreeMap<NodeId, Candidate> =
+            records.map(|record| (record.node, Candidate::idle(record))).collect();
         for placement in self.topics.values().flat_map(|t| &t.partitions) {
             for replica in &placement.replicas {
                 loads.entry(replica.node).and_modify(|c| c.replicas += 1);

@@ -1,4 +1,4 @@
-//! Storing batches: each is classified, and what is accepted gets the next offsets.
+//! Appends batches: classifies each one and assigns offsets to those that are accepted.
 
 use meridian_model::batch::{Batch, BatchHeader};
 use meridian_model::refusal::{AppendOutcome, Refusal};
@@ -7,12 +7,12 @@ use meridian_model::{Leaf, Offset, Place, UnixMs};
 use super::dedup::Verdict;
 use super::{PartitionMachine, PartitionReply, chain};
 use crate::command::AppendItem;
-use crate::{At, Effect, IndexRow, Provenance};
+use crate::{Effect, EntryId, IndexRow, Provenance};
 
 impl PartitionMachine {
     pub(super) fn append(
         &mut self,
-        at: At,
+        at: EntryId,
         items: &[AppendItem],
         effects: &mut Vec<Effect>,
     ) -> PartitionReply {
@@ -23,12 +23,12 @@ impl PartitionMachine {
 
     fn append_one(
         &mut self,
-        at: At,
+        at: EntryId,
         position: u32,
         item: &AppendItem,
         effects: &mut Vec<Effect>,
     ) -> AppendOutcome {
-        // Admission verified the batch. One that slipped through must not stop every replica for ever.
+        // Admission has verified the batch. A malformed one that got through must not stop every replica permanently.
         let Ok(batch) = Batch::trust(item.batch.clone()) else {
             return AppendOutcome::Refused(Refusal::Malformed);
         };
@@ -60,11 +60,11 @@ impl PartitionMachine {
         AppendOutcome::Stored { base }
     }
 
-    /// Gives a batch the next offsets, wherever it is from.
+    /// Assigns the next offsets to a local or ingested batch.
     #[expect(clippy::too_many_arguments, reason = "all that an index row says")]
     pub(super) fn store(
         &mut self,
-        at: At,
+        at: EntryId,
         position: u32,
         header: &BatchHeader,
         bytes: usize,
@@ -86,7 +86,7 @@ impl PartitionMachine {
             provenance,
         };
         effects.push(Effect::Index { base, row });
-        // Decided here, by the stamp, and so the same in every replica.
+        // The command's timestamp decides this, so every replica agrees.
         if header.deliver_at > stamp {
             self.subscriptions
                 .store_delayed(Place { deliver_at: header.deliver_at, offset: base }, header.count);
@@ -94,7 +94,8 @@ impl PartitionMachine {
         base
     }
 
-    /// Decided here and not at admission: a batch that was stored is known as stored whenever it comes again.
+    /// Refuses a delay above the limit. This is checked here and not at admission, so that a retry of a stored batch is
+    /// always recognized as a duplicate.
     fn refuse_late(&self, deliver_at: UnixMs) -> Option<Refusal> {
         let max_ms = self.core.policy.delivery.delay_ms_max();
         let late_ms = deliver_at.0.saturating_sub(self.core.last_stamp.plus_ms(max_ms).0);

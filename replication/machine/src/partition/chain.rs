@@ -1,4 +1,4 @@
-//! The hash chain: what makes two logs comparable by 32 bytes (LOG-4).
+//! The hash chain, which lets two logs be compared by a 32-byte head (LOG-4).
 
 use meridian_model::{Head, Leaf, LogId, Offset};
 

@@ -1,4 +1,4 @@
-//! The scalars of a partition: one small row, rewritten with every entry.
+//! The core row of a partition: its scalar fields, rewritten with every entry.
 
 use meridian_model::{LogId, Offset, UnixMs};
 
@@ -7,24 +7,24 @@ use super::subscription::SCALARS;
 use super::{chain, origins};
 use crate::command::PartitionPolicy;
 use crate::wire::{OutOfBytes, Reader};
-use crate::{At, CorruptState, Table};
+use crate::{CorruptState, EntryId, Table};
 
-/// The format of this row and of every other row of a partition that knows neither subscriptions nor delayed messages.
+/// The format of this row, and of all other rows, in a partition without subscriptions or delayed messages.
 const VERSION: u8 = 1;
-/// The same, followed by the scalars of subscriptions and delayed messages, of which one is not zero.
+/// Version 1, followed by the fields for subscriptions and delayed messages, of which at least one is non-zero.
 const VERSION_SUBSCRIPTIONS: u8 = 2;
-/// The same, with these scalars whatever they are, followed by what the policy says about delivery: something.
+/// Version 2, whose fields may all be zero, followed by non-default delivery settings.
 const VERSION_DELIVERY: u8 = 3;
-/// Set in any version of a partition that is in a region: the scalars of its origins follow, of which one is not zero.
+/// Flag in the version byte: the geo fields follow, of which at least one is non-zero.
 const IN_A_REGION: u8 = 0x40;
-/// Set in any version of a partition in which batches stand further up: how many follows, which is not zero.
+/// Flag in the version byte: the non-zero number of relocated batches follows.
 const RELOCATED: u8 = 0x20;
-/// Set in any version of a partition with subscriptions that regions share: how many follows, which is not zero.
+/// Flag in the version byte: the non-zero number of replicated subscriptions follows.
 const SHARES: u8 = 0x10;
-/// Set in any version of a partition that gave up a part of its past: how many logs it has had follows, without the first.
+/// Flag in the version byte: the number of the partition's own logs after the first follows.
 const RENEWED: u8 = 0x08;
 
-/// What the other rows must add up to, so that a lost one is noticed.
+/// Counts that the other rows must match, so that a lost row is detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Expected {
     pub(super) segments: u64,
@@ -36,10 +36,10 @@ pub(super) struct Expected {
     pub(super) renewals: u64,
 }
 
-/// The scalars.
+/// The scalar fields of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Core {
-    pub(super) applied: At,
+    pub(super) applied: EntryId,
     pub(super) last_stamp: UnixMs,
     pub(super) end: Offset,
     pub(super) head: [u8; 32],
@@ -54,7 +54,7 @@ pub(super) struct Core {
 impl Core {
     pub(super) fn new(log: LogId) -> Self {
         Self {
-            applied: At::default(),
+            applied: EntryId::default(),
             last_stamp: UnixMs(0),
             end: Offset(0),
             head: chain::initial(log),
@@ -66,7 +66,7 @@ impl Core {
         }
     }
 
-    /// The row, with what the other rows add up to.
+    /// Encodes the row, with the counts of the other rows.
     pub(super) fn encode(&self, log: LogId, rows: &Expected) -> Vec<u8> {
         let Expected { segments, producers, subscriptions, origins, relocated, sharing, renewals } = *rows;
         let version = match (self.policy.says_nothing_of_delivery(), subscriptions == [0; SCALARS]) {
@@ -119,7 +119,7 @@ impl Core {
         out
     }
 
-    /// The scalars, and what the other rows must add up to.
+    /// Decodes the scalar fields and the counts of the other rows.
     pub(super) fn decode(log: LogId, bytes: &[u8]) -> Result<(Self, Expected), CorruptState> {
         let first = *bytes.first().ok_or(CorruptState::row(Table::Core, "empty"))?;
         let (in_a_region, has_relocated) = (first & IN_A_REGION != 0, first & RELOCATED != 0);
@@ -152,19 +152,22 @@ impl Core {
         let renewals = if renewed { reader.u64().map_err(CorruptState::length(Table::Core))? } else { 0 };
         reader.end().map_err(CorruptState::length(Table::Core))?;
         if has_relocated && relocated == 0 {
-            return Err(CorruptState::row(Table::Core, "no batch further up, and yet their number"));
+            return Err(CorruptState::row(Table::Core, "the count of relocated batches is present but zero"));
         }
         if shares && sharing == 0 {
-            return Err(CorruptState::row(Table::Core, "nothing is shared, and yet how much"));
+            return Err(CorruptState::row(
+                Table::Core,
+                "the count of replicated subscriptions is present but zero",
+            ));
         }
         if renewed && renewals == 0 {
-            return Err(CorruptState::row(Table::Core, "no past was given up, and yet how often"));
+            return Err(CorruptState::row(Table::Core, "the count of renewed logs is present but zero"));
         }
         if in_a_region != origins.iter().any(|value| *value > 0) {
-            return Err(CorruptState::row(Table::Core, "in no region, and yet its scalars"));
+            return Err(CorruptState::row(Table::Core, "the geo fields contradict the region flag"));
         }
         if version == VERSION_SUBSCRIPTIONS && subscriptions == [0; SCALARS] {
-            return Err(CorruptState::row(Table::Core, "no subscriptions, and yet their version"));
+            return Err(CorruptState::row(Table::Core, "the subscription fields are present but empty"));
         }
         let [segments, producers] = rows;
         Ok((core, Expected { segments, producers, subscriptions, origins, relocated, sharing, renewals }))
@@ -172,7 +175,7 @@ impl Core {
 
     fn read(reader: &mut Reader<'_>) -> Result<(Self, [u64; 2]), OutOfBytes> {
         let mut core = Self {
-            applied: At { term: reader.u64()?, index: reader.u64()? },
+            applied: EntryId { term: reader.u64()?, index: reader.u64()? },
             last_stamp: UnixMs(reader.u64()?),
             end: Offset(reader.u64()?),
             head: reader.array()?,

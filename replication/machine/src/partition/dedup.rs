@@ -1,4 +1,4 @@
-//! Exactly once for each producer: a batch is stored at its sequence, once, or not at all (LOG-5, LOG-6).
+//! Producer deduplication and fencing: a batch is stored at most once, at its sequence number (LOG-5, LOG-6).
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::producer::{Producer, ProducerView, StoredBatch, slot_of};
 use super::{Bounds, PartitionMachine, PartitionReply};
 use crate::Effect;
 
-/// What is to become of a batch.
+/// The decision about a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Accept,
@@ -22,7 +22,8 @@ pub(super) enum Verdict {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Producers {
     rows: BTreeMap<ProducerId, Producer>,
-    /// Within an entry: whose rows changed, and how many batches each stored. Empty between entries.
+    /// The producers that the current entry changed, with the number of batches that each stored. Empty between
+    /// entries.
     touched: BTreeMap<ProducerId, u64>,
 }
 
@@ -39,7 +40,7 @@ impl Producers {
         self.rows.get(&id).map(|p| p.view)
     }
 
-    /// Decides about a batch, without changing anything.
+    /// Classifies a batch without changing any state.
     pub(super) fn classify(
         &self,
         header: &BatchHeader,
@@ -55,7 +56,7 @@ impl Producers {
         }
         let verdict = match self.rows.get(&header.producer) {
             None => self.classify_unknown(header, opened_at, stamp, bounds),
-            // Under the id of a named producer only the named producer writes, and the other way round.
+            // An unnamed producer cannot write under a named producer's id, nor the reverse.
             Some(row) if row.view.named != header.is_named() => Err(Refusal::UnknownProducer),
             Some(row) if header.epoch < row.view.epoch && !planted!(StoresStaleEpoch) => {
                 Err(Refusal::StaleEpoch { current: row.view.epoch, got: header.epoch })
@@ -112,7 +113,7 @@ impl Producers {
         *self.touched.entry(header.producer).or_default() += 1;
     }
 
-    /// Puts a fence: from here on only this epoch of this name writes.
+    /// Sets a fence, after which only this epoch of the named producer can write.
     pub(super) fn fence(
         &mut self,
         id: ProducerId,
@@ -132,7 +133,7 @@ impl Producers {
             Some(row) if row.view.named && epoch == row.view.epoch => {
                 return PartitionReply::Fenced { epoch };
             }
-            // Someone without a name wrote under this id. The control group owns it: whatever epoch they chose.
+            // An unnamed producer may have used this id. The control group owns the id, so its epoch replaces that one.
             Some(row) => {
                 row.begin_epoch(epoch);
                 row.view.named = true;
@@ -156,7 +157,7 @@ impl Producers {
     }
 }
 
-/// The first batch of an epoch that no fence announced.
+/// Classifies the first batch of an epoch that no fence announced.
 fn classify_first(
     header: &BatchHeader,
     opened_at: UnixMs,
@@ -173,7 +174,7 @@ fn classify_first(
 }
 
 impl Producer {
-    /// Decides about a batch of the epoch in force.
+    /// Classifies a batch of the current epoch.
     fn classify(&self, header: &BatchHeader, bounds: &Bounds) -> Verdict {
         let (expected, first) = (self.view.next_sequence, header.first_sequence);
         if first == expected || (planted!(StoresAfterGap) && first > expected) {
@@ -200,10 +201,11 @@ impl Producer {
 }
 
 impl PartitionMachine {
-    /// Forgets producers without a name that sent nothing since `before`.
+    /// Forgets unnamed producers that have been idle since `before`.
     ///
-    /// A forgotten producer could come back with a delayed copy of its sequence 0. So whatever is asked, one
-    /// is forgotten only when its token (folded into its last stamp) is past the horizon and refused.
+    /// A delayed duplicate of a forgotten producer's sequence 0 could be stored again. A producer is therefore
+    /// forgotten only once its token, which is folded into its last timestamp, is past the horizon and would be
+    /// refused.
     pub(super) fn forget_producers(&mut self, before: Option<UnixMs>, effects: &mut Vec<Effect>) {
         let Some(asked) = before else { return };
         let before = asked.min(self.core.last_stamp.minus_ms(self.bounds.horizon_ms));

@@ -1,4 +1,4 @@
-//! One partition: dense offsets, exactly-once producers, a hash chain, segments and their removal, subscriptions.
+//! A partition's state machine: offsets, deduplication, hash chain, segments, retention and subscriptions.
 
 mod append;
 mod chain;
@@ -40,141 +40,141 @@ use self::sharing::Sharing;
 #[cfg(any(test, feature = "small-bounds"))]
 pub use self::small_bounds::SmallBounds;
 pub use self::subscription::{
-    Backlog, DelayedBatch, Destination, Dropped, DroppedBacklog, HeldBy, Holds, SettleOutcome,
-    SubscriptionBound, SubscriptionRefusal, SubscriptionView, TrimHold,
+    Backlog, DelayedBatch, Destination, DroppedBacklog, DroppedMessages, HoldReason, SettleOutcome,
+    SubscriptionBound, SubscriptionRefusal, SubscriptionView, TrimHold, TrimHolds,
 };
 use self::subscription::{Subscriptions, Waits};
 use crate::command::{PartitionCommand, PartitionPolicy};
-use crate::{At, Effect, Row, Table};
+use crate::{Effect, EntryId, Row, Table};
 
-/// What became of a command.
+/// The result of a partition command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PartitionReply {
     /// One outcome for each batch of the append, in order.
     Appended(Vec<AppendOutcome>),
-    /// The fence stands: lower epochs of this producer write no more.
+    /// The fence is set: lower epochs of this producer can no longer write.
     Fenced {
-        /// The epoch in force.
+        /// The current epoch.
         epoch: u32,
     },
     /// A newer epoch was fenced before.
     FenceStale {
-        /// The epoch in force.
+        /// The current epoch.
         current: u32,
     },
-    /// The fence does not stand: the partition remembers as many producers as it may.
+    /// The fence was not set, because the partition has reached its limit of producers.
     FenceRefused(Refusal),
-    /// The policy is in force.
+    /// The policy was applied.
     PolicySet,
-    /// A newer policy is in force.
+    /// The partition has a newer policy.
     PolicyStale {
-        /// The control index of the policy in force.
+        /// The control index of the current policy.
         current: u64,
     },
     /// Segments were removed.
     Trimmed {
-        /// The first offset that stays.
+        /// The first retained offset.
         start: Offset,
-        /// Bytes of stored batches that went.
+        /// Bytes of batches removed.
         removed_bytes: u64,
     },
-    /// No segment may be removed. Producers may have been forgotten all the same.
+    /// No segment could be removed. Producers may still have been forgotten.
     NothingToTrim,
-    /// The partition stores nothing more.
+    /// The partition is sealed and accepts no more batches.
     Sealed,
     /// The subscription exists with these rules.
     SubscriptionSet {
-        /// Whether it did not exist before.
+        /// Whether the command created it.
         created: bool,
     },
-    /// The subscription is gone.
+    /// The subscription was deleted.
     SubscriptionDropped {
-        /// Dead letters that went with it, before they arrived.
+        /// The number of dead letters in flight that were discarded with it.
         dead_letters: u64,
     },
-    /// The leader dispatches.
+    /// A dispatch epoch has begun.
     DispatchBegun {
-        /// The index of the entry: what leases belong to.
+        /// The epoch, which is the entry's Raft index. Leases belong to it.
         epoch: u64,
     },
-    /// The owner is named.
+    /// The owner was set.
     Owned {
         /// The owner's epoch.
         epoch: u64,
     },
     /// One outcome for each part of the settlement, in order.
     Settled(Vec<SettleOutcome>),
-    /// The subscription goes on elsewhere.
+    /// The cursor was moved.
     Sought {
-        /// The seek epoch in force.
+        /// The current seek epoch.
         seek_epoch: u64,
-        /// Where it goes on.
+        /// The subscription's new floor.
         floor: Offset,
     },
-    /// Dead letters are known to have arrived.
+    /// Dead letters were recorded as stored, or were redirected.
     DeadLettersMoved {
-        /// Those still on their way to the same destination.
+        /// The number still in flight to that destination.
         left: u64,
     },
-    /// Rows of delayed batches below the log's start are gone.
+    /// Rows of delayed batches below the log's start were removed.
     DelayedSwept {
-        /// Of so many batches that were named and may go. The others were too many, or are not below the start.
+        /// The number of batches removed. The others exceeded the limit or are still needed.
         batches: u64,
     },
-    /// A trim that a subscription held back, or that took a backlog.
+    /// A trim that a subscription held back, or that dropped a backlog.
     BacklogTrimmed {
-        /// The first offset that stays.
+        /// The first retained offset.
         start: Offset,
-        /// Bytes of stored batches that went. 0: no segment went.
+        /// Bytes of batches removed, or 0 if no segment was.
         removed_bytes: u64,
-        /// What must stay, where it kept a segment that would have gone.
+        /// The message that kept a segment from being removed, if any.
         held: Option<TrimHold>,
-        /// What subscriptions lost.
+        /// The backlog that each subscription lost.
         dropped: Vec<DroppedBacklog>,
     },
-    /// Nothing of the command about a subscription is in force.
+    /// A subscription command was refused and had no effect.
     SubscriptionRefused(SubscriptionRefusal),
-    /// The regions are in force.
+    /// The region settings were applied.
     RegionsSet,
-    /// The log is let in, by the route in force.
+    /// The origin log is open under the current route.
     OriginOpened {
-        /// Up to where everything of it is here.
+        /// The offset below which the origin log is covered.
         watermark: Offset,
-        /// Its head there.
+        /// The origin log's hash chain head at the watermark.
         head: Head,
     },
-    /// The log is let in no longer.
+    /// The origin log was closed.
     OriginClosed,
-    /// What became of a frame.
+    /// The result of ingesting a frame.
     Ingested(IngestOutcome),
-    /// Nothing of the command about other regions is in force.
+    /// A geo-replication command was refused and had no effect.
     OriginRefused(OriginRefusal),
-    /// Batches stand further up the log now.
+    /// Batches were relocated.
     Relocated {
-        /// Of so many that were named. The others are gone, or found no room.
+        /// The number relocated. The others were already trimmed or exceeded the limit.
         batches: u32,
-        /// Stored bytes of all that stand further up.
+        /// The total bytes of all relocated batches in the partition.
         bytes: u64,
     },
-    /// This region is the active one of a shared subscription, under a higher epoch than before.
+    /// This region is the active one of a replicated subscription, under a new epoch.
     EpochBegun {
         /// The counter of the epoch.
         counter: u64,
-        /// Where the subscription goes on.
+        /// The subscription's new floor.
         floor: Offset,
-        /// The seek epoch in force.
+        /// The current seek epoch.
         seek_epoch: u64,
     },
-    /// What became of acks that another region told.
+    /// The result of merging ack state from another region.
     AcksJoined(JoinOutcome),
-    /// What is published from here on belongs to a log of its own.
+    /// Later messages belong to a new origin log.
     Renewed {
-        /// Its first offset.
+        /// The new log's first offset.
         base: Offset,
     },
 }
 
-/// The bounds that tests make small. In production always [`Bounds::default`], the same in every replica.
+/// Limits that tests lower. In production they are always [`Bounds::default`], the same in every replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bounds {
     pub(crate) producers_max: usize,
@@ -263,11 +263,11 @@ impl PartitionMachine {
         }
     }
 
-    /// Applies a command. `at` must be past [`Self::last_applied`]; `entry_bytes` is the size of the encoded
-    /// command. The effects are to be written in one atomic step.
+    /// Applies a command. `at` must be after [`Self::last_applied`], and `entry_bytes` is the size of the encoded
+    /// command. The caller must write the effects atomically.
     pub fn apply(
         &mut self,
-        at: At,
+        at: EntryId,
         entry_bytes: u64,
         command: &PartitionCommand,
         effects: &mut Vec<Effect>,
@@ -296,13 +296,13 @@ impl PartitionMachine {
         reply
     }
 
-    /// Counts an entry that is no command: blank, or a change of membership.
-    pub fn skip(&mut self, at: At, effects: &mut Vec<Effect>) {
+    /// Records an entry that is not a command: a blank entry or a membership change.
+    pub fn skip(&mut self, at: EntryId, effects: &mut Vec<Effect>) {
         self.begin_entry(at, 0, self.core.last_stamp);
         self.finish_entry(at, effects);
     }
 
-    fn begin_entry(&mut self, at: At, entry_bytes: u64, stamp: UnixMs) {
+    fn begin_entry(&mut self, at: EntryId, entry_bytes: u64, stamp: UnixMs) {
         debug_assert!(at.index > self.core.applied.index || at.index == 0, "entry {at:?} applied twice");
         self.core.applied = at;
         self.core.last_stamp = if planted!(StampGoesBack) { stamp } else { self.core.last_stamp.max(stamp) };
@@ -310,7 +310,7 @@ impl PartitionMachine {
         self.core.open.entry_bytes = self.core.open.entry_bytes.saturating_add(entry_bytes);
     }
 
-    fn finish_entry(&mut self, at: At, effects: &mut Vec<Effect>) {
+    fn finish_entry(&mut self, at: EntryId, effects: &mut Vec<Effect>) {
         self.close_if_due(at, effects);
         self.producers.flush(&self.bounds, effects);
         self.subscriptions.flush(effects);
@@ -367,12 +367,12 @@ impl PartitionMachine {
         self.core.head
     }
 
-    /// The latest stamp of any command.
+    /// The latest timestamp of any command.
     pub fn last_stamp(&self) -> UnixMs {
         self.core.last_stamp
     }
 
-    /// The stamp of the newest message, where no closed segment holds it.
+    /// The append time of the newest message, if it is in the open segment.
     pub fn open_last_stamp(&self) -> Option<UnixMs> {
         (self.core.open.messages > 0).then_some(self.core.open.last_stamp)
     }
@@ -387,37 +387,37 @@ impl PartitionMachine {
         self.segments.iter().map(|s| s.bytes).sum::<u64>() + self.core.open.bytes
     }
 
-    /// Batches that stand further up the log than they were appended, from the one that holds an offset on.
+    /// The relocated batches in offset order, starting with the one that holds `offset` or the next one.
     pub fn relocated_from(&self, offset: Offset) -> impl Iterator<Item = &Relocated> {
         self.relocated.from(offset)
     }
 
-    /// Whether a message stands further up the log than it was appended.
+    /// Whether a message is in a relocated batch.
     pub fn is_relocated(&self, offset: Offset) -> bool {
         self.relocated.holding(offset).is_some()
     }
 
-    /// How many batches these are, and their stored bytes, which [`Self::log_bytes`] does not count.
+    /// The number of relocated batches and their bytes, which [`Self::log_bytes`] does not count.
     pub fn relocated_size(&self) -> (usize, u64) {
         (self.relocated.len(), self.relocated.bytes())
     }
 
-    /// Messages that are retained.
+    /// The number of retained messages.
     pub fn message_count(&self) -> u64 {
         self.core.end.0 - self.start().0
     }
 
-    /// Producers that are remembered.
+    /// The number of producers with deduplication state.
     pub fn producers_count(&self) -> usize {
         self.producers.len()
     }
 
-    /// What is remembered of a producer.
+    /// The deduplication state of a producer.
     pub fn producer(&self, producer: meridian_model::ProducerId) -> Option<ProducerView> {
         self.producers.view(producer)
     }
 
-    /// The policy in force.
+    /// The current policy.
     pub fn policy(&self) -> &PartitionPolicy {
         &self.core.policy
     }
@@ -433,7 +433,7 @@ impl PartitionMachine {
     }
 
     /// The last entry applied or skipped.
-    pub fn last_applied(&self) -> At {
+    pub fn last_applied(&self) -> EntryId {
         self.core.applied
     }
 }

@@ -1,7 +1,7 @@
-//! The logs of what is published here: one, and a further one since each time that a part of the past was given up.
+//! The partition's own origin logs: the first one, and a new one after each loss of history.
 //!
-//! Offsets go on, but a message is named by its log too: so whoever saw what was given up never takes something else for
-//! it, and other regions are shipped nothing twice.
+//! Offsets continue across logs, but a message is also identified by its log. A reader that saw the lost messages
+//! therefore never confuses new ones with them, and no region receives a message twice.
 
 use meridian_model::{Head, LogId, Offset};
 
@@ -10,35 +10,35 @@ use super::{PartitionMachine, PartitionReply, chain};
 use crate::wire::{OutOfBytes, Reader};
 use crate::{CorruptState, Row, Table};
 
-/// A log of what is published here, as far as it is kept.
+/// One of the partition's own origin logs, as far as it is retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OwnLog {
-    /// Which.
+    /// The log id.
     pub log: LogId,
-    /// Its first offset. Below, there is nothing of it.
+    /// The log's first offset.
     pub base: Offset,
-    /// From here on it is retained.
+    /// The first retained offset.
     pub start: Offset,
-    /// Its head there.
+    /// The hash chain head at `start`.
     pub start_head: Head,
-    /// Its end.
+    /// The offset after its last message.
     pub end: Offset,
-    /// Its head there.
+    /// The hash chain head at `end`.
     pub head: Head,
-    /// Nothing is added to it any more: a later log goes on.
+    /// Whether a later log has replaced it.
     pub sealed: bool,
 }
 
-/// Where a further log began.
+/// The start of a later log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Renewal {
     base: Offset,
     log: LogId,
-    /// The head there of the log before.
+    /// The final head of the previous log.
     sealed_head: Head,
 }
 
-/// Every log but the first, in order. One for each time that an operator gave something up.
+/// Every log but the first, in order: one for each time that an operator gave up history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Renewals {
     rows: Vec<Renewal>,
@@ -51,7 +51,7 @@ impl Renewals {
     }
 
     fn begin(&mut self, renewal: Renewal) {
-        // Where nothing was published since the last one began, there is no such log.
+        // A log to which nothing was published is replaced.
         let unused = self.rows.pop_if(|last| last.base == renewal.base);
         let sealed_head = unused.map_or(renewal.sealed_head, |unused| unused.sealed_head);
         let key = renewal.base.0.to_be_bytes().to_vec();
@@ -67,7 +67,7 @@ impl Renewals {
         self.journal.flush(effects);
     }
 
-    /// Takes up a row while a machine is made of its rows.
+    /// Loads a row during a restore.
     pub(super) fn take_up(&mut self, row: &Row) -> Result<(), CorruptState> {
         let read = |row: &Row| {
             let base = Offset(u64::from_be_bytes(row.key[..].try_into().map_err(|_| OutOfBytes)?));
@@ -79,7 +79,7 @@ impl Renewals {
         Ok(())
     }
 
-    /// Refuses rows that no machine wrote.
+    /// Validates the restored rows.
     pub(super) fn check(&mut self, rows: u64, log_end: Offset) -> Result<(), CorruptState> {
         self.rows.sort_by_key(|renewal| renewal.base);
         if self.rows.len() as u64 != rows {
@@ -87,51 +87,52 @@ impl Renewals {
         }
         match self.rows.iter().all(|renewal| renewal.base <= log_end) {
             true => Ok(()),
-            false => Err(CorruptState::row(Table::OwnLog, "begins behind the end")),
+            false => Err(CorruptState::row(Table::OwnLog, "the log begins after the end of the partition")),
         }
     }
 }
 
 impl PartitionMachine {
-    /// What is published from here on belongs to another log. The same one again changes nothing.
+    /// Starts a new log for later messages. Repeating the command with the same id changes nothing.
     pub(super) fn renew(&mut self, log: LogId) -> PartitionReply {
         if self.own_log(log).is_none() {
             let (base, sealed_head) = (self.core.end, Head(self.core.head));
             self.renewals.begin(Renewal { base, log, sealed_head });
             self.core.head = chain::initial(log);
-            // Destinations know letters by this log, and maybe some that are forgotten here.
+            // Destinations deduplicate dead letters by this log id, and may have seen sequence numbers that were lost
+            // here.
             self.subscriptions.recount_letters();
         }
         PartitionReply::Renewed { base: self.own().base }
     }
 
-    /// The log to which belongs what is published now.
+    /// The log to which new messages belong.
     pub fn log(&self) -> LogId {
         self.renewals.rows.last().map_or(self.first_log, |renewal| renewal.log)
     }
 
-    /// The log to which belongs what was published at an offset.
+    /// The log to which a locally published message at `offset` belongs.
     pub fn log_at(&self, offset: Offset) -> LogId {
         let later = self.renewals.rows.iter().rev().find(|renewal| renewal.base <= offset);
         later.map_or(self.first_log, |renewal| renewal.log)
     }
 
-    /// The present one.
+    /// The current log.
     pub fn own(&self) -> OwnLog {
         self.nth_log(self.renewals.rows.len())
     }
 
-    /// The logs of what is published here, the present one last.
+    /// All own logs, the current one last.
     pub fn own_logs(&self) -> impl DoubleEndedIterator<Item = OwnLog> {
         (0..=self.renewals.rows.len()).map(|nth| self.nth_log(nth))
     }
 
-    /// One of them. `None`: it is another partition's, or another region's.
+    /// An own log by id, or `None` if it belongs to another partition or region.
     pub fn own_log(&self, log: LogId) -> Option<OwnLog> {
         self.own_logs().find(|own| own.log == log)
     }
 
-    /// How much of them lies below an offset: for each that has something there, up to which of its offsets.
+    /// Each own log that begins below `offset`, with the end of its part below `offset`.
     pub fn own_below(&self, offset: Offset) -> impl Iterator<Item = (LogId, Offset)> {
         let within = self.own_logs().filter(move |own| own.base < offset);
         within.map(move |own| (own.log, offset.min(own.end)))

@@ -1,20 +1,20 @@
-//! One producer as a partition remembers it: a small row, and the ring of its latest batches.
+//! The deduplication state of one producer: a small row, and a ring of its latest batches.
 
 use meridian_model::{Offset, ProducerId, UnixMs};
 
 use crate::wire::{OutOfBytes, Reader};
 use crate::{CorruptState, Effect, Row, Table};
 
-/// What a partition remembers of a producer, for those who look.
+/// A read-only view of a producer's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerView {
-    /// The epoch in force.
+    /// The current epoch.
     pub epoch: u32,
-    /// Whether the producer chose its name, so that only a fence raises its epoch.
+    /// Whether the producer is named, so that only a fence raises its epoch.
     pub named: bool,
     /// The only sequence that can be stored next.
     pub next_sequence: u64,
-    /// When it was last heard of: its last stored batch, its fence or its opening, whichever is latest.
+    /// The latest of the times of its last stored batch, its fence and its opening.
     pub last_stamp: UnixMs,
 }
 
@@ -30,9 +30,9 @@ pub(super) struct StoredBatch {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Producer {
     pub(super) view: ProducerView,
-    /// Batches stored since the row was made, over all epochs: the ring's position.
+    /// The number of batches stored since the row was created, over all epochs. It gives the ring's position.
     pub(super) stored: u64,
-    /// How many of the latest ring rows belong to the epoch in force: the window.
+    /// How many of the latest ring rows belong to the current epoch, and so form the window.
     pub(super) live: usize,
     /// Slot `n` holds the latest batch whose number is `n` modulo the window. Mirrors the rows exactly.
     pub(super) ring: Vec<StoredBatch>,
@@ -101,7 +101,7 @@ impl Producer {
         effects.extend(slots.map(|key| Effect::Delete { table: Table::Sequence, key }));
     }
 
-    /// A producer whose ring is still empty, and how long the ring must become.
+    /// Decodes a producer's row. Its ring is still empty.
     pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<(ProducerId, Self), CorruptState> {
         let mut reader = Reader::new(key);
         let id = reader.array().and_then(|id| reader.end().map(|()| ProducerId(id)));

@@ -1,6 +1,6 @@
-//! Batches that stand in the log a second time, further up: what keeps a message when its segment goes.
+//! Relocated batches: those that were rewritten later in the log, so that they outlive their segment.
 //!
-//! All of them are in memory, bounded in number and in bytes: so the machine itself can say which are still waited for.
+//! Their metadata is in memory, bounded in number and bytes, so the state machine can tell which are still needed.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use crate::command::relocate::{put_origin, read_origin};
 use crate::wire::{OutOfBytes, Reader};
 use crate::{CorruptState, Row, Table};
 
-/// Where a batch stands that was carried up the log.
+/// The current location of a relocated batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Relocated {
-    /// The offset of its first message, as ever.
+    /// The offset of its first message, which relocation does not change.
     pub base: Offset,
     /// Messages in it.
     pub count: u32,
@@ -23,13 +23,13 @@ pub struct Relocated {
     pub bytes: u32,
     /// The Raft index of the entry that holds it now.
     pub index: u64,
-    /// Which batch of that entry, from 0.
+    /// The batch's position within that entry, from 0.
     pub position: u32,
     /// When it was appended.
     pub appended_at: UnixMs,
-    /// When it is due. Zero: it was not delayed.
+    /// When it is due, or zero if it is not delayed.
     pub deliver_at: UnixMs,
-    /// The number of the foreign log that it is from, and the offset there of its first message.
+    /// The number of its origin log and its base offset there, if it came from another region.
     pub origin: Option<(u32, Offset)>,
 }
 
@@ -39,8 +39,8 @@ impl Relocated {
         OffsetRange::new(self.base, self.base.plus(u64::from(self.count)))
     }
 
-    /// Bytes: index 8, position 4, count 4, stored bytes 4, appended at 8, deliver at 8, the log's number 4 and the offset
-    /// there 8.
+    /// Bytes: index 8, position 4, count 4, stored bytes 4, appended at 8, deliver at 8, the log's number 4 and the
+    /// offset there 8.
     fn row(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(48);
         out.extend_from_slice(&self.index.to_le_bytes());
@@ -65,7 +65,7 @@ impl Relocated {
     }
 }
 
-/// Every batch that stands further up. None overlaps another.
+/// All relocated batches. They do not overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RelocatedBatches {
     rows: BTreeMap<Offset, Relocated>,
@@ -78,7 +78,7 @@ fn key(base: Offset) -> Vec<u8> {
 }
 
 impl RelocatedBatches {
-    /// How many.
+    /// The number of batches.
     pub(super) fn len(&self) -> usize {
         self.rows.len()
     }
@@ -93,19 +93,19 @@ impl RelocatedBatches {
         self.rows.values()
     }
 
-    /// From the one that holds an offset on.
+    /// The batches from the one that holds `offset`, or the next one.
     pub(super) fn from(&self, offset: Offset) -> impl Iterator<Item = &Relocated> {
         let first = self.holding(offset).map_or(offset, |holding| holding.base);
         self.rows.range(first..).map(|(_, relocated)| relocated)
     }
 
-    /// The one that holds an offset.
+    /// The batch that holds `offset`.
     pub(super) fn holding(&self, offset: Offset) -> Option<&Relocated> {
         let (_, relocated) = self.rows.range(..=offset).next_back()?;
         relocated.range().contains(offset).then_some(relocated)
     }
 
-    /// Whether this batch may stand here: it is the same as before, or none is there yet that has one of its offsets.
+    /// Whether `range` equals that of an already relocated batch or overlaps none.
     pub(super) fn fits(&self, range: OffsetRange) -> bool {
         match self.rows.get(&range.from) {
             Some(known) => known.range() == range,
@@ -113,7 +113,7 @@ impl RelocatedBatches {
         }
     }
 
-    /// Whether there is room for one of so many bytes.
+    /// Whether a batch of this size stays within the limits.
     pub(super) fn has_room(&self, base: Offset, bytes: u32, bounds: &Bounds) -> bool {
         let known = self.rows.get(&base);
         let bytes = self.bytes - known.map_or(0, |known| u64::from(known.bytes)) + u64::from(bytes);
@@ -145,7 +145,7 @@ impl RelocatedBatches {
         self.journal.flush(effects);
     }
 
-    /// Takes up a row while a machine is made of its rows.
+    /// Loads a row during a restore.
     pub(super) fn take_up(&mut self, row: &Row) -> Result<(), CorruptState> {
         let read = Relocated::read(&row.key, &row.value).map_err(CorruptState::length(Table::Relocated))?;
         self.bytes = self.bytes.saturating_add(u64::from(read.bytes));
@@ -153,7 +153,7 @@ impl RelocatedBatches {
         Ok(())
     }
 
-    /// Refuses rows that no machine wrote: each batch stands in an entry that was applied, after those before it.
+    /// Validates the restored rows: each batch is in an applied, retained entry and overlaps no other.
     pub(super) fn check(
         &self,
         rows: u64,
@@ -171,7 +171,7 @@ impl RelocatedBatches {
             let within = relocated.index > start_index && relocated.index <= applied;
             match to.map(Offset).filter(|to| within && *to <= log_end && relocated.base >= end) {
                 Some(to) if relocated.count > 0 => end = to,
-                _ => return wrong("not in the log, or over another one"),
+                _ => return wrong("the batch is outside the log or overlaps another"),
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Making a machine of its rows, and refusing rows that no machine wrote.
+//! Restores a partition's state machine from its rows, and validates them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,7 +17,7 @@ use super::{Bounds, PartitionMachine};
 use crate::{CorruptState, Row, Table};
 
 impl PartitionMachine {
-    /// The machine whose effects left these rows, in any order. No rows: a new machine.
+    /// Restores the state from its rows, in any order. Without rows it returns a new state machine.
     pub fn restore(log: LogId, rows: impl IntoIterator<Item = Row>) -> Result<Self, CorruptState> {
         Self::restore_with_bounds(log, rows, Bounds::default())
     }
@@ -100,7 +100,7 @@ impl Found {
     fn add(&mut self, log: LogId, row: Row) -> Result<(), CorruptState> {
         match row.table {
             Table::Core if row.key.is_empty() => self.core = Some(Core::decode(log, &row.value)?),
-            Table::Core => return Err(CorruptState::row(Table::Core, "stands under another key")),
+            Table::Core => return Err(CorruptState::row(Table::Core, "stored under the wrong key")),
             Table::Segment => {
                 let segment = Segment::decode(&row.key, &row.value)?;
                 self.segments.insert(segment.at.index, segment);
@@ -130,7 +130,7 @@ impl Found {
     }
 }
 
-/// Segments lie among the entries that were applied, and every number can be counted on from.
+/// Checks that segments end at applied entries, and that no counter is about to overflow.
 fn check_counts(
     core: &Core,
     segments: &BTreeMap<u64, Segment>,
@@ -146,7 +146,7 @@ fn check_counts(
     CorruptState::countable(Table::Segment, [bytes])?;
     match segments.keys().all(|index| (1..=core.applied.index).contains(index)) {
         true => Ok(()),
-        false => Err(CorruptState::row(Table::Segment, "ends at an entry that was not applied")),
+        false => Err(CorruptState::row(Table::Segment, "the segment ends at an unapplied entry")),
     }
 }
 
@@ -165,7 +165,7 @@ fn order_segments(
     let mut end = boundary.map_or(0, |b| b.end.0);
     for segment in &segments {
         if segment.end.0 < end {
-            return Err(CorruptState::row(Table::Segment, "offsets go back"));
+            return Err(CorruptState::row(Table::Segment, "offsets decrease"));
         }
         end = segment.end.0;
     }
@@ -182,7 +182,7 @@ fn fill_rings(
 ) -> Result<BTreeMap<ProducerId, Producer>, CorruptState> {
     for ((id, slot), batch) in slots {
         let row = producers.get_mut(&id).filter(|row| row.ring.len() == slot);
-        row.ok_or(CorruptState::row(Table::Sequence, "a slot without its producer or predecessor"))?
+        row.ok_or(CorruptState::row(Table::Sequence, "a deduplication slot has no producer or predecessor"))?
             .ring
             .push(batch);
     }

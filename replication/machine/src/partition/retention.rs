@@ -1,14 +1,14 @@
-//! When segments are closed, and which of them go.
+//! Closes segments and applies retention.
 
 use meridian_model::{Offset, UnixMs};
 
 use super::subscription::Waits;
 use super::{PartitionMachine, PartitionReply, TrimHold};
-use crate::{At, Effect};
+use crate::{Effect, EntryId};
 
 impl PartitionMachine {
-    /// Closes the open segment at this entry where it is large, long or old enough.
-    pub(super) fn close_if_due(&mut self, at: At, effects: &mut Vec<Effect>) {
+    /// Closes the open segment at this entry if it has reached its limit of bytes, entries or age.
+    pub(super) fn close_if_due(&mut self, at: EntryId, effects: &mut Vec<Effect>) {
         let (open, policy) = (&self.core.open, &self.core.policy);
         let age_ms = self.core.last_stamp.0.saturating_sub(open.first_stamp.0);
         let due = open.entry_bytes >= policy.segment_bytes
@@ -20,7 +20,7 @@ impl PartitionMachine {
         }
     }
 
-    fn close_segment(&mut self, at: At, effects: &mut Vec<Effect>) {
+    fn close_segment(&mut self, at: EntryId, effects: &mut Vec<Effect>) {
         let segment = self.core.open.close(at, self.core.end, self.core.head);
         self.subscriptions.segment_closed(at.index);
         self.origins.segment_closed(at.index);
@@ -29,11 +29,11 @@ impl PartitionMachine {
         self.segments.push_back(segment);
     }
 
-    /// Removes the longest prefix of segments of which each is too old, or not needed to keep `keep_bytes`, and none
-    /// has a message that must stay for a subscription.
+    /// Removes the longest prefix of segments that are too old or not needed to keep `keep_bytes`, and that hold no
+    /// message that a subscription still needs.
     pub(super) fn trim(
         &mut self,
-        at: At,
+        at: EntryId,
         before: Option<UnixMs>,
         keep_bytes: Option<u64>,
         waits: Waits<'_>,
@@ -41,7 +41,7 @@ impl PartitionMachine {
     ) -> PartitionReply {
         let too_old =
             |last: UnixMs| before.is_some_and(|b| last < b || (planted!(TrimsAtCutoff) && last == b));
-        // Stamps never go back: when the open segment's messages are too old, every closed one is.
+        // Timestamps never decrease, so if the open segment is too old, every closed one is.
         if self.core.open.messages > 0 && too_old(self.core.open.last_stamp) {
             self.close_segment(at, effects);
         }
@@ -68,7 +68,7 @@ impl PartitionMachine {
         reply
     }
 
-    /// Stored bytes of the messages from an offset on. Those of one segment count as if they were equally long.
+    /// Estimates the stored bytes from `offset` on, assuming equal message sizes within a segment.
     pub fn bytes_from(&self, offset: Offset) -> u64 {
         let (mut begin, mut closed, mut bytes) = (self.start(), 0, 0);
         let part = |from: Offset, to: Offset, bytes: u64| {
@@ -82,7 +82,7 @@ impl PartitionMachine {
         bytes + part(begin, self.core.end, self.log_bytes() - closed)
     }
 
-    /// Says what held the trim back and what it took from subscriptions.
+    /// Drops the trimmed backlog, and adds it and the trim's hold to the reply.
     fn settle_accounts(
         &mut self,
         reply: PartitionReply,
@@ -99,7 +99,7 @@ impl PartitionMachine {
         }
     }
 
-    /// Removes the oldest `count` segments. The row of the last of them stays: there the log starts.
+    /// Removes the oldest `count` segments. The row of the last one stays, to mark the start of the log.
     fn remove_segments(&mut self, count: usize, effects: &mut Vec<Effect>) -> PartitionReply {
         let mut removed_bytes = 0;
         let mut boundary = self.boundary;

@@ -1,22 +1,22 @@
-//! Segments: the pieces that retention removes whole, each ending at one Raft entry.
+//! Segments: the units that retention removes, each ending at a Raft entry.
 
 use meridian_model::{Offset, UnixMs};
 
 use crate::wire::{OutOfBytes, Reader};
-use crate::{At, CorruptState, Effect, Row, Table};
+use crate::{CorruptState, Effect, EntryId, Row, Table};
 
 /// A closed segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment {
     /// Its last entry.
-    pub at: At,
+    pub at: EntryId,
     /// The offset after its last message.
     pub end: Offset,
     /// Bytes of the batches stored in it.
     pub bytes: u64,
-    /// The stamp of its first message; without messages, the same as `last_stamp`.
+    /// The append time of its first message, or `last_stamp` if it has none.
     pub first_stamp: UnixMs,
-    /// The stamp of the last message stored in it or in a segment before it.
+    /// The append time of the last message in this or an earlier segment.
     pub last_stamp: UnixMs,
     /// The head of the hash chain at `end`.
     pub head: [u8; 32],
@@ -43,7 +43,7 @@ impl Segment {
 
     pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<Self, CorruptState> {
         let index = key.try_into().map(u64::from_be_bytes);
-        let index = index.map_err(|_| CorruptState::row(Table::Segment, "key length"))?;
+        let index = index.map_err(|_| CorruptState::row(Table::Segment, "invalid key length"))?;
         let mut reader = Reader::new(value);
         let segment = Self::read(index, &mut reader).map_err(CorruptState::length(Table::Segment))?;
         reader.end().map_err(CorruptState::length(Table::Segment))?;
@@ -52,7 +52,7 @@ impl Segment {
 
     fn read(index: u64, reader: &mut Reader<'_>) -> Result<Self, OutOfBytes> {
         Ok(Self {
-            at: At { term: reader.u64()?, index },
+            at: EntryId { term: reader.u64()?, index },
             end: Offset(reader.u64()?),
             bytes: reader.u64()?,
             first_stamp: UnixMs(reader.u64()?),
@@ -62,7 +62,7 @@ impl Segment {
     }
 }
 
-/// What has come since the last boundary.
+/// The entries since the last segment boundary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct OpenSegment {
     /// Raft entries of every kind.
@@ -73,9 +73,9 @@ pub(super) struct OpenSegment {
     pub(super) bytes: u64,
     /// Messages stored.
     pub(super) messages: u64,
-    /// The stamp of the first message. Means nothing while there are none.
+    /// The append time of the first message. Meaningless while there is none.
     pub(super) first_stamp: UnixMs,
-    /// The stamp of the last message, here or before.
+    /// The append time of the last message in this or an earlier segment.
     pub(super) last_stamp: UnixMs,
 }
 
@@ -90,7 +90,7 @@ impl OpenSegment {
     }
 
     /// Closes this one and opens the next.
-    pub(super) fn close(&mut self, at: At, end: Offset, head: [u8; 32]) -> Segment {
+    pub(super) fn close(&mut self, at: EntryId, end: Offset, head: [u8; 32]) -> Segment {
         let first_stamp = if self.messages == 0 { self.last_stamp } else { self.first_stamp };
         let closed = Segment { at, end, bytes: self.bytes, first_stamp, last_stamp: self.last_stamp, head };
         *self = OpenSegment { last_stamp: self.last_stamp, ..OpenSegment::default() };

@@ -1,10 +1,10 @@
-//! Partitions with small bounds, for tests of whoever drives them: in production bounds are far away.
+//! Partitions with low limits, so that the tests of other crates can reach them.
 
 use meridian_model::LogId;
 
 use super::{Bounds, PartitionMachine};
 
-/// What one subscription may have, where it is less than in production.
+/// The per-subscription limits that tests can lower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SmallBounds {
     /// Settled ranges above the floor of the main lane.
@@ -13,9 +13,9 @@ pub struct SmallBounds {
     pub settled_delayed_max: usize,
     /// Messages with failed attempts.
     pub attempts_max: usize,
-    /// Dead letters on their way.
+    /// Dead letters in flight.
     pub dead_letters_max: usize,
-    /// What one settlement may name.
+    /// Items in one settlement.
     pub settle_items_max: usize,
 }
 
@@ -40,7 +40,7 @@ mod tests {
     use meridian_model::{BatchBuilder, Codec, Message, Offset, OffsetRange, SubscriptionId, UnixMs};
 
     use super::*;
-    use crate::At;
+    use crate::EntryId;
     use crate::command::{AppendItem, PartitionCommand, SettlePart, StartAt, SubscriptionCommand};
     use crate::partition::{PartitionReply, SettleOutcome, SubscriptionBound, SubscriptionRefusal};
 
@@ -56,7 +56,7 @@ mod tests {
     };
 
     fn apply(machine: &mut PartitionMachine, command: impl Into<PartitionCommand>) -> PartitionReply {
-        let at = At { term: 1, index: machine.last_applied().index + 1 };
+        let at = EntryId { term: 1, index: machine.last_applied().index + 1 };
         machine.apply(at, 0, &command.into(), &mut Vec::new())
     }
 

@@ -10,10 +10,10 @@ use crate::snapshot::{boundary_of, encode_boundary};
 use crate::tables::invalid;
 use crate::types::{log_id, term_of};
 
-/// Makes the stored log of `group` begin right behind its purge point. To be called before the log is opened.
+/// Makes the stored log of `group` begin right after its purge point. Call it before the log is opened.
 ///
-/// A follower that needs a missing entry then gets a snapshot. A placeholder entry would be applied by that follower, whose
-/// tables would differ from then on.
+/// A follower that needs a missing entry then gets a snapshot. A placeholder entry would instead be applied by that
+/// follower, whose tables would differ from then on.
 pub(crate) async fn skip_missing_entries(
     group: GroupId,
     writer: &WriterHandle,
@@ -29,11 +29,11 @@ pub(crate) async fn skip_missing_entries(
 /// `None` if no entry is missing.
 fn plan(engine: &dyn Engine, group: GroupId) -> io::Result<Option<WriteSet>> {
     let fact = |fact| engine.get(Family::Meta, &meta::encode(group, fact));
-    let (Some(purged), None) = (fact(meta::Fact::Purged)?, fact(meta::Fact::Installing)?) else {
+    let (Some(purged), None) = (fact(meta::MetaKey::Purged)?, fact(meta::MetaKey::Installing)?) else {
         return Ok(None);
     };
     let (purged_term, purged_index) = meta::decode_position(&purged).map_err(invalid)?;
-    let stored = (boundary_of(fact(meta::Fact::Applied)?)?, boundary_of(fact(meta::Fact::Boundary)?)?);
+    let stored = (boundary_of(fact(meta::MetaKey::Applied)?)?, boundary_of(fact(meta::MetaKey::Boundary)?)?);
     let (Some((applied, applied_members)), Some((mut boundary, boundary_members))) = stored else {
         return Ok(None);
     };
@@ -63,12 +63,12 @@ fn plan(engine: &dyn Engine, group: GroupId) -> io::Result<Option<WriteSet>> {
         let members = if in_force { applied_members } else { boundary_members };
         set.put(
             Family::Meta,
-            meta::encode(group, meta::Fact::Boundary),
+            meta::encode(group, meta::MetaKey::Boundary),
             encode_boundary(&boundary, &members),
         );
     }
     let position = meta::encode_position(term_of(&boundary), boundary.index);
-    set.put(Family::Meta, meta::encode(group, meta::Fact::Purged), position);
+    set.put(Family::Meta, meta::encode(group, meta::MetaKey::Purged), position);
     set.delete_range(Family::Log, log::range(group, 0, boundary.index + 1));
     Ok(Some(set))
 }

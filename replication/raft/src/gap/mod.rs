@@ -1,13 +1,14 @@
 //! Applied entries that a replica lacks at the start of its log, and the messages in them.
 //!
-//! Release d5f08dd could delete the first entry that a purge keeps. Such a replica moves its snapshot boundary behind the
+//! Release d5f08dd could delete the first entry that a purge keeps. Such a replica moves its snapshot boundary past the
 //! missing entry when it opens (`boundary.rs`), so that Raft sees a dense log. The tables do not change and nothing is
-//! replicated, so replicas of every version stay identical. A *gap* is then the entries between the start of the log as the
-//! machine knows it and the boundary; a replica that installs a snapshot with such a boundary has the same gap.
+//! replicated, so replicas of every version stay identical. A *gap* is then the entries between the start of the log as
+//! the state machine knows it and the boundary; a replica that installs a snapshot with such a boundary has the same
+//! gap.
 //!
 //! The replica asks its peers for these entries (`repair.rs`). Until it has their answers, reads of the gap fail with a
-//! retryable error. If no peer has an entry, its messages are *lost*: readers are told which offsets they skip. The gap ends
-//! when a peer supplies the entries or retention passes them.
+//! retryable error. If no peer has an entry, its messages are *lost*: readers are told which offsets they skip. The gap
+//! ends when a peer supplies the entries or retention passes them.
 
 mod boundary;
 mod repair;

@@ -3,13 +3,14 @@
 use std::io;
 use std::time::Duration;
 
-use meridian_commitlog::ReadError;
+use futures::future::BoxFuture;
+use meridian_api::ReadError;
 use meridian_model::{Head, OffsetRange};
 use tokio::time::Instant;
 
 use super::{Gap, LostMessages};
 use crate::group::Group;
-use crate::network::fetch_entry;
+use crate::transport::fetch_entry;
 use crate::types::{Entry, LogId, term_of};
 
 /// How long readers wait for a peer that is down or too old to be asked, before they are told to skip the gap.
@@ -17,7 +18,7 @@ const SILENT_PEER_WAIT_MAX: Duration = Duration::from_secs(300);
 /// How often peers are asked after the messages were given up.
 const ASK_AGAIN_EVERY: Duration = Duration::from_secs(30);
 
-/// What the other replicas said about one entry.
+/// The other replicas' answers about one entry.
 enum Answers {
     Found(Entry),
     /// All of them lack it.
@@ -28,30 +29,32 @@ enum Answers {
 
 impl Group {
     /// One attempt to close the gap at the start of the log, if there is one. To be called about once a second.
-    pub async fn repair_gap(&self) -> io::Result<()> {
-        let (view, log) = (self.view(), self.view().log());
-        let Some(gap) = view.gap().filter(|gap| gap.ask_at <= Instant::now()) else { return Ok(()) };
-        // Until then, a purge would delete what is restored.
-        let Some(boundary) = log.purged().await.filter(|purged| purged.index == gap.boundary) else {
-            return Ok(());
-        };
-        let index = gap.entries.end - 1;
-        if log.read(index, index + 1, 1).await?.is_empty() {
-            let entry = match self.ask_peers(index, boundary).await {
-                Answers::Found(entry) => entry,
-                Answers::Unknown if gap.found_at.elapsed() < SILENT_PEER_WAIT_MAX => return Ok(()),
-                Answers::Nowhere | Answers::Unknown => {
-                    return self.give_up(gap).await.map_err(io::Error::other);
-                }
-            };
-            if !log.restore(&entry, boundary).await? {
+    pub fn repair_gap(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let (view, log) = (self.view(), self.view().log());
+            let Some(gap) = view.gap().filter(|gap| gap.ask_at <= Instant::now()) else { return Ok(()) };
+            // Until then, a purge would delete what is restored.
+            let Some(boundary) = log.purged().await.filter(|purged| purged.index == gap.boundary) else {
                 return Ok(());
+            };
+            let index = gap.entries.end - 1;
+            if log.read(index, index + 1, 1).await?.is_empty() {
+                let entry = match self.ask_peers(index, boundary).await {
+                    Answers::Found(entry) => entry,
+                    Answers::Unknown if gap.found_at.elapsed() < SILENT_PEER_WAIT_MAX => return Ok(()),
+                    Answers::Nowhere | Answers::Unknown => {
+                        return self.give_up(gap).await.map_err(io::Error::other);
+                    }
+                };
+                if !log.restore(&entry, boundary).await? {
+                    return Ok(());
+                }
+                tracing::info!(group = %self.id(), index, "a missing log entry was restored from a peer");
             }
-            tracing::info!(group = %self.id(), index, "a missing log entry was restored from a peer");
-        }
-        let rest = Gap { entries: gap.entries.start..index, lost: None, ..gap };
-        view.update_gap(rest);
-        Ok(())
+            let rest = Gap { entries: gap.entries.start..index, lost: None, ..gap };
+            view.update_gap(rest);
+            Ok(())
+        })
     }
 
     async fn ask_peers(&self, index: u64, boundary: LogId) -> Answers {
@@ -79,7 +82,10 @@ impl Group {
         let lost = self.messages_before(gap.entries.end).await?;
         if gap.lost.is_none() && !lost.offsets.is_empty() {
             let (group, from, to) = (self.id(), lost.offsets.from, lost.offsets.to);
-            tracing::error!(%group, %from, %to, "no reachable replica has these acknowledged messages; they are skipped");
+            tracing::error!(
+                %group, %from, %to,
+                "no reachable replica has these acknowledged messages; they are skipped"
+            );
         }
         self.view().update_gap(Gap { lost: Some(lost), ask_at: Instant::now() + ASK_AGAIN_EVERY, ..gap });
         Ok(())

@@ -1,4 +1,4 @@
-//! How far a node's disk has got, what its peers remember of that, and when the two contradict each other.
+//! The progress of a node's disk, its peers' memory of it, and the check that compares the two.
 
 use std::collections::BTreeMap;
 
@@ -90,7 +90,7 @@ impl Peers {
 
     /// Records a mark unless a later one is known, as for a delayed frame. Returns whether anything changed.
     pub(super) fn observe(&mut self, peer: NodeId, mark: DiskMark) -> bool {
-        // Room for as many nodes again as a region has: those that left stay here. The lowest id makes way.
+        // Twice a region's limit, because nodes that left stay here. The lowest id is evicted.
         if self.0.len() >= 2 * NODES_MAX && !self.0.contains_key(&peer) {
             self.0.pop_first();
         }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use meridian_model::{Incarnation, NodeId};
 use meridian_proto::internal as pb;
-use meridian_storage::keys::meta::Fact;
+use meridian_storage::keys::meta::MetaKey;
 use meridian_storage::{Disk, Durability, Trailer, WriteSet, WriterHandle};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -63,10 +63,10 @@ impl Trailer for Ledger {
     fn rows(&self, changes_log: bool) -> WriteSet {
         let mut set = WriteSet::default();
         if changes_log {
-            stored::put(&mut set, Fact::DiskWrites, &(self.begun.fetch_add(1, Ordering::Relaxed) + 1));
+            stored::put(&mut set, MetaKey::DiskWrites, &(self.begun.fetch_add(1, Ordering::Relaxed) + 1));
         }
         if self.peers_due.swap(false, Ordering::SeqCst) {
-            stored::put(&mut set, Fact::PeerDisks, &*self.peers.lock());
+            stored::put(&mut set, MetaKey::PeerDisks, &*self.peers.lock());
         }
         set
     }
@@ -96,8 +96,8 @@ impl RollbackDetector {
         let (writes, run) = (writes + 1, next_random());
         runs.begin(writes, run);
         let mut set = WriteSet::default();
-        stored::put(&mut set, Fact::DiskWrites, &writes);
-        stored::put(&mut set, Fact::DiskRuns, &runs);
+        stored::put(&mut set, MetaKey::DiskWrites, &writes);
+        stored::put(&mut set, MetaKey::DiskRuns, &runs);
         writer.write(set, Durability::Synced).await?;
         let ledger = self.ledger.get_or_init(|| {
             Arc::new(Ledger {

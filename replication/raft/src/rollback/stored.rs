@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use meridian_model::{GroupId, NodeId};
-use meridian_storage::keys::meta::{self, Fact};
+use meridian_storage::keys::meta::{self, MetaKey};
 use meridian_storage::{Engine, EngineError, Family, WriteSet};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -27,14 +27,14 @@ impl Stored {
     /// Blocks on the disk. Rows that are missing count as empty.
     pub(super) fn read(engine: &dyn Engine) -> Result<Self, EngineError> {
         Ok(Self {
-            writes: get(engine, Fact::DiskWrites)?,
-            runs: get(engine, Fact::DiskRuns)?,
-            peers: get(engine, Fact::PeerDisks)?,
+            writes: get(engine, MetaKey::DiskWrites)?,
+            runs: get(engine, MetaKey::DiskRuns)?,
+            peers: get(engine, MetaKey::PeerDisks)?,
         })
     }
 }
 
-fn get<T: DeserializeOwned + Default>(engine: &dyn Engine, fact: Fact) -> Result<T, EngineError> {
+fn get<T: DeserializeOwned + Default>(engine: &dyn Engine, fact: MetaKey) -> Result<T, EngineError> {
     let Some(row) = engine.get(Family::Meta, &meta::encode(GroupId::CONTROL, fact))? else {
         return Ok(T::default());
     };
@@ -44,7 +44,7 @@ fn get<T: DeserializeOwned + Default>(engine: &dyn Engine, fact: Fact) -> Result
     }
 }
 
-pub(super) fn put(set: &mut WriteSet, fact: Fact, value: &impl Serialize) {
+pub(super) fn put(set: &mut WriteSet, fact: MetaKey, value: &impl Serialize) {
     let row = postcard::to_stdvec(&(VERSION, value)).unwrap_or_default();
     set.put(Family::Meta, meta::encode(GroupId::CONTROL, fact), row);
 }
@@ -59,10 +59,10 @@ pub fn note_unsafe_recovery(
 ) -> io::Result<()> {
     let mut stored = Stored::read(engine)?;
     lost.iter().for_each(|node| stored.peers.forget(*node));
-    put(set, Fact::PeerDisks, &stored.peers);
+    put(set, MetaKey::PeerDisks, &stored.peers);
     if keep_own_state {
-        put(set, Fact::DiskWrites, &stored.writes.saturating_add(RESTORE_SKIPS_WRITES));
-        put(set, Fact::DiskRuns, &Runs::default());
+        put(set, MetaKey::DiskWrites, &stored.writes.saturating_add(RESTORE_SKIPS_WRITES));
+        put(set, MetaKey::DiskRuns, &Runs::default());
     }
     Ok(())
 }

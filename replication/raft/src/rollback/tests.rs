@@ -34,7 +34,7 @@ impl Run {
         self.writer.write(set, Durability::Ahead).await.unwrap();
     }
 
-    /// Opens a stream with the peer and sends it one frame; the peer has time to store what it saw.
+    /// Opens a stream with the peer and sends it one frame, then gives the peer time to store the mark.
     async fn meet(&self, peer: &Run) -> Result<(), RolledBack> {
         self.detector.check(PEER, peer.detector.greeting(NODE))?;
         let greeted = peer.detector.check(NODE, self.detector.greeting(PEER)).unwrap();

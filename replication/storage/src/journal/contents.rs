@@ -1,49 +1,54 @@
-//! The values of a complete file, as the heads of its records name them.
+//! Lists the values of a completed journal file from its record headers.
 
 use std::io;
 use std::ops::Range;
 
 use super::files::{Files, View};
-use super::record::{Item, KEY_BYTES, Place};
-use super::recovery::Reading;
+use super::record::{Item, KEY_BYTES, ValueLocation};
+use super::recovery::FileReader;
 
-/// Yields key and place of every value, record by record, up to the first block where no record begins.
-pub struct Contents {
-    reading: Reading,
+/// Yields the key and location of every value, record by record, up to the first block where no record begins.
+pub struct FileValues {
+    reading: FileReader,
     file: u64,
-    /// The bytes of the record that was read last.
+    /// The byte range of the last record read.
     last: Range<u64>,
-    /// As long as somebody looks at it, the file does not become another one.
+    /// Keeps the file from being recycled while it is read.
     _view: View,
 }
 
-impl Contents {
-    /// Those of a file in `view`. Fails if it can't be opened.
-    pub fn of(files: &Files, view: &View, file: u64) -> io::Result<Contents> {
-        Ok(Contents { reading: Reading::open(files, view, file)?, file, last: 0..0, _view: view.clone() })
+impl FileValues {
+    /// Opens a file of `view`. Fails if the file cannot be opened.
+    pub fn of(files: &Files, view: &View, file: u64) -> io::Result<FileValues> {
+        Ok(FileValues {
+            reading: FileReader::open(files, view, file)?,
+            file,
+            last: 0..0,
+            _view: view.clone(),
+        })
     }
 
-    /// Whether no record can lie behind those that were read, where files are complete at `file_bytes`. Otherwise the
-    /// writer stopped here, or a head is damaged or unreadable: both look the same.
+    /// Whether no record can follow those that were read, given that files are completed at `file_bytes`. Otherwise the
+    /// writer stopped here, or a header is damaged or unreadable; these cases cannot be told apart.
     pub fn reached_end(&self, file_bytes: u64) -> bool {
         let filled_it = self.last.start < file_bytes && file_bytes <= self.last.end;
         filled_it || self.last.end >= self.reading.bytes
     }
 }
 
-impl Iterator for Contents {
-    type Item = Vec<([u8; KEY_BYTES], Place)>;
+impl Iterator for FileValues {
+    type Item = Vec<([u8; KEY_BYTES], ValueLocation)>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let begins = self.last.end;
         let record = self.reading.record(begins).ok()??;
         self.last = begins..begins + record.head.record_bytes();
         let mut at = begins + record.head.values_at();
-        let place = |item: Item| {
-            let place = Place { file: self.file, at, bytes: item.bytes, crc: item.crc };
+        let location = |item: Item| {
+            let location = ValueLocation { file: self.file, at, bytes: item.bytes, crc: item.crc };
             at += u64::from(item.bytes);
-            (item.key, place)
+            (item.key, location)
         };
-        Some(record.items.into_iter().map(place).collect())
+        Some(record.items.into_iter().map(location).collect())
     }
 }

@@ -1,4 +1,4 @@
-//! The files of the journal, for whoever reads values from them.
+//! The set of journal files: creation, recycling, and reading of values.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
@@ -13,29 +13,29 @@ use parking_lot::{Mutex, RwLock};
 
 use super::is_unreadable;
 use super::page_cache::Cached;
-use super::record::Place;
+use super::record::ValueLocation;
 use super::salt::{Salt, Salting};
 use crate::engine::EngineError;
 
 const EXTENSION: &str = "journal";
 const SPARE: &str = "spare";
 
-/// Files that went, kept to be written over by the next ones: that is quicker than to make a new file longer. They are
-/// given back one at a time, because to free gigabytes at once holds up every sync. Only the last one stays: where a disk is
-/// full, publishing waits for their space.
+/// Obsolete files that are kept for reuse, because overwriting a file is faster than extending a new one. They are
+/// deleted one at a time, because freeing gigabytes at once stalls every sync. Only one is kept for long, because on a
+/// full disk publishing waits for their space.
 #[derive(Default)]
 struct Spares(Mutex<VecDeque<Spare>>);
 
 struct Spare {
     path: PathBuf,
-    /// As [`Stored::tainted`].
+    /// As [`JournalFile::tainted`].
     tainted: bool,
 }
 
 impl Spares {
-    /// Takes a file that nobody needs.
+    /// Turns an obsolete file into a spare.
     fn keep(&self, path: &Path, tainted: bool) -> io::Result<()> {
-        // A copy that was kept aside has it as well.
+        // A checkpoint links to this file, so it must not be overwritten.
         if path.metadata()?.nlink() > 1 {
             return std::fs::remove_file(path);
         }
@@ -45,8 +45,8 @@ impl Spares {
         Ok(())
     }
 
-    /// Makes one of them the file at `path`: the latest, which may still have pages in memory. Only a `salted` file can
-    /// take the place of a tainted one.
+    /// Renames the newest usable spare, which may still have cached pages, to `path`. Only a `salted` file can reuse a
+    /// tainted spare.
     fn reuse(&self, path: &Path, salted: bool) -> bool {
         let mut spares = self.0.lock();
         let spare =
@@ -56,41 +56,42 @@ impl Spares {
     }
 }
 
-/// A file. Once it is told to go it does so when nobody can read from it any more.
-struct Stored {
+/// A journal file. Once obsolete, it becomes a spare when its last reader drops it.
+struct JournalFile {
     path: PathBuf,
-    goes: AtomicBool,
-    /// A message in it may pass for a record of an unsalted file that overwrites it. Assumed of files that an earlier run wrote.
+    obsolete: AtomicBool,
+    /// A message in this file could be mistaken for a record of an unsalted file that overwrites it. Assumed for files
+    /// that an earlier run wrote.
     tainted: AtomicBool,
     spares: Arc<Spares>,
 }
 
-impl Stored {
+impl JournalFile {
     fn new(path: PathBuf, tainted: bool, spares: &Arc<Spares>) -> Arc<Self> {
-        let (goes, tainted) = (AtomicBool::new(false), AtomicBool::new(tainted));
-        Arc::new(Self { path, goes, tainted, spares: Arc::clone(spares) })
+        let (obsolete, tainted) = (AtomicBool::new(false), AtomicBool::new(tainted));
+        Arc::new(Self { path, obsolete, tainted, spares: Arc::clone(spares) })
     }
 }
 
-impl Drop for Stored {
+impl Drop for JournalFile {
     fn drop(&mut self) {
-        if self.goes.load(Ordering::Relaxed)
+        if self.obsolete.load(Ordering::Relaxed)
             && let Err(error) = self.spares.keep(&self.path, self.tainted.load(Ordering::Relaxed))
         {
-            tracing::warn!(file = %self.path.display(), %error, "a file that nobody needs could not be removed");
+            tracing::warn!(file = %self.path.display(), %error, "could not remove an obsolete journal file");
         }
     }
 }
 
-type Known = BTreeMap<u64, Arc<Stored>>;
+type Known = BTreeMap<u64, Arc<JournalFile>>;
 
-/// Files as they were at a moment: none of them goes while this lives.
+/// The journal files at one moment. None of them is removed while the view exists.
 #[derive(Clone)]
 pub struct View(Arc<Known>);
 
-/// All files by number, and handles of those that were read last.
+/// All journal files by number, with a cache of open handles.
 pub struct Files {
-    folder: PathBuf,
+    directory: PathBuf,
     known: RwLock<Arc<Known>>,
     spares: Arc<Spares>,
     open: Mutex<VecDeque<(u64, Arc<File>)>>,
@@ -100,21 +101,21 @@ pub struct Files {
 }
 
 impl Files {
-    /// Those that lie in `folder`. So many bytes of what is written to them stay in the page cache, and
-    /// `open_max` of them stay open.
-    pub(super) fn find(folder: &Path, page_cache_bytes: u64, open_max: usize) -> io::Result<Files> {
+    /// Lists the files in `directory`. The last `page_cache_bytes` written stay in the page cache, and at most
+    /// `open_max` files stay open.
+    pub(super) fn find(directory: &Path, page_cache_bytes: u64, open_max: usize) -> io::Result<Files> {
         let (mut known, spares) = (Known::new(), Arc::<Spares>::default());
-        for entry in std::fs::read_dir(folder)? {
+        for entry in std::fs::read_dir(directory)? {
             let path = entry?.path();
             if let Some(number) = number_of(&path) {
-                known.insert(number, Stored::new(path, true, &spares));
+                known.insert(number, JournalFile::new(path, true, &spares));
             } else if path.extension().is_some_and(|extension| extension == SPARE) {
                 spares.0.lock().push_back(Spare { path, tainted: true });
             }
         }
         let (open, cached) = (Mutex::default(), Mutex::new(Cached::new(page_cache_bytes)));
-        let (folder, known) = (folder.to_path_buf(), RwLock::new(Arc::new(known)));
-        Ok(Files { folder, known, spares, open, open_max, cached, salting: OnceLock::new() })
+        let (directory, known) = (directory.to_path_buf(), RwLock::new(Arc::new(known)));
+        Ok(Files { directory, known, spares, open, open_max, cached, salting: OnceLock::new() })
     }
 
     /// Sets which files are salted, unless that is set already.
@@ -127,59 +128,60 @@ impl Files {
         self.salting.get().filter(|salting| number >= salting.first_file).map(|salting| salting.salt)
     }
 
-    /// Makes the file of this number, and makes its name last. It may hold something of another one.
+    /// Creates the file with this number and syncs the directory. A recycled file still has its old contents.
     pub(super) fn create(&self, number: u64) -> io::Result<File> {
-        let path = path_of(&self.folder, number);
+        let path = path_of(&self.directory, number);
         let reused = self.spares.reuse(&path, self.salt_of(number).is_some());
         let file = File::options().create_new(!reused).read(true).write(true).open(&path)?;
-        File::open(&self.folder)?.sync_all()?;
-        let stored = Stored::new(path, false, &self.spares);
+        File::open(&self.directory)?.sync_all()?;
+        let stored = JournalFile::new(path, false, &self.spares);
         Arc::make_mut(&mut self.known.write()).insert(number, stored);
         Ok(file)
     }
 
-    /// A handle for recovery to write an existing file with.
+    /// Opens an existing file for writing, during recovery.
     pub(super) fn open_to_write(&self, number: u64) -> io::Result<File> {
-        File::options().write(true).open(path_of(&self.folder, number))
+        File::options().write(true).open(path_of(&self.directory, number))
     }
 
-    /// A block of this file looks like the head of a record and is none.
+    /// Marks a file as containing a block that looks like a record header but is not one.
     pub(super) fn taint(&self, number: u64) {
         if let Some(stored) = self.known.read().get(&number) {
             stored.tainted.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Lets a file go. It is there for whoever has a view of before.
+    /// Marks a file obsolete. It stays readable through earlier views.
     pub fn remove(&self, number: u64) {
         let stored = Arc::make_mut(&mut self.known.write()).remove(&number);
         if let Some(stored) = &stored {
-            stored.goes.store(true, Ordering::Relaxed);
+            stored.obsolete.store(true, Ordering::Relaxed);
         }
         self.open.lock().retain(|(held, _)| *held != number);
-        // Last, and with nothing locked: to free a large file takes the file system long.
+        // Drop it last and without a lock, because freeing a large file is slow.
         drop(stored);
     }
 
-    /// How many more went than the one that stays.
+    /// The number of spare files beyond the one that is kept.
     pub fn surplus(&self) -> usize {
         self.spares.0.lock().len().saturating_sub(1)
     }
 
-    /// Gives the oldest of those back. To be called again after a while.
+    /// Deletes the oldest spare file. Callers pause between calls.
     pub fn free_spare(&self) {
         let oldest = self.spares.0.lock().pop_front();
         if let Some(Spare { path, .. }) = oldest
             && let Err(error) = std::fs::remove_file(&path)
         {
-            tracing::warn!(file = %path.display(), %error, "a file that nobody needs could not be removed");
+            tracing::warn!(file = %path.display(), %error, "could not remove an obsolete journal file");
         }
     }
 
-    /// Shares the files before a number with the new folder `to`, where the file of that number is empty.
+    /// Hard-links the files numbered below `before` into the new directory `to`, and creates an empty file `before`
+    /// there.
     pub(super) fn share(&self, to: &Path, before: u64) -> io::Result<()> {
         crate::directory::create(to)?;
-        // While this is held none of them goes.
+        // This reference keeps the files from being removed.
         let known = Arc::clone(&self.known.read());
         for stored in known.range(..before).map(|(_, stored)| stored) {
             let name = stored.path.file_name().ok_or(io::ErrorKind::InvalidFilename)?;
@@ -189,23 +191,23 @@ impl Files {
         File::open(to)?.sync_all()
     }
 
-    /// The numbers of all of them.
+    /// The numbers of all files, in ascending order.
     pub fn numbers(&self) -> Vec<u64> {
         self.known.read().keys().copied().collect()
     }
 
-    /// Bytes of a file; 0 if it is gone.
+    /// The size of a file in bytes, or 0 if it does not exist.
     pub fn bytes(&self, number: u64) -> u64 {
         let known = Arc::clone(&self.known.read());
         known.get(&number).and_then(|stored| stored.path.metadata().ok()).map_or(0, |meta| meta.len())
     }
 
-    /// What `look` sees, with every file that it can speak of.
+    /// Runs `look` and returns its result with a view of every file that the result can refer to.
     pub fn view<T>(&self, look: impl Fn() -> T) -> (View, T) {
         loop {
             let known = Arc::clone(&self.known.read());
             let seen = look();
-            // A file that began meanwhile may be spoken of, and could be gone before it is read.
+            // The result could refer to a file that was created meanwhile, and that the view does not protect.
             if self.known.read().last_key_value().map(|(number, _)| *number)
                 == known.last_key_value().map(|(number, _)| *number)
             {
@@ -214,35 +216,39 @@ impl Files {
         }
     }
 
-    /// The value at a place. Fails with [`EngineError::DamagedValue`] if it is unreadable or not what was written.
-    pub fn read(&self, view: &View, place: &Place) -> Result<Bytes, EngineError> {
+    /// Reads the value at `location`. Fails with [`EngineError::DamagedValue`] if it is unreadable or fails its
+    /// checksum.
+    pub fn read(&self, view: &View, location: &ValueLocation) -> Result<Bytes, EngineError> {
         let damaged = |why: String| {
-            EngineError::DamagedValue(format!("journal file {:x}, byte {}: {why}", place.file, place.at))
+            EngineError::DamagedValue(format!(
+                "journal file {:x}, byte {}: {why}",
+                location.file, location.at
+            ))
         };
         let failed = |error: io::Error| match error.kind() {
-            io::ErrorKind::NotFound => damaged("the file is gone".into()),
-            io::ErrorKind::UnexpectedEof => damaged("the file ends before".into()),
+            io::ErrorKind::NotFound => damaged("the file is missing".into()),
+            io::ErrorKind::UnexpectedEof => damaged("the file is truncated".into()),
             _ if is_unreadable(&error) => damaged(error.to_string()),
-            _ => EngineError::Io(error.to_string()),
+            _ => EngineError::Io(format!("journal file {:x}: {error}", location.file)),
         };
-        let file = self.open(view, place.file).map_err(failed)?;
-        let mut value = vec![0; place.bytes as usize];
-        file.read_exact_at(&mut value, place.at).map_err(failed)?;
-        self.cached.lock().read(place);
+        let file = self.open(view, location.file).map_err(failed)?;
+        let mut value = vec![0; location.bytes as usize];
+        file.read_exact_at(&mut value, location.at).map_err(failed)?;
+        self.cached.lock().read(location);
         self.release_pages();
-        match crc32c::crc32c(&value) == place.crc {
+        match crc32c::crc32c(&value) == location.crc {
             true => Ok(Bytes::from(value)),
-            false => Err(damaged("other bytes than were written".into())),
+            false => Err(damaged("checksum mismatch".into())),
         }
     }
 
-    /// A file was written up to `end`.
+    /// Records that a file was written up to byte `end`.
     pub(super) fn wrote(&self, number: u64, end: u64) {
         self.cached.lock().wrote(number, end);
         self.release_pages();
     }
 
-    /// Gives as many pages back as were just taken, with nothing locked. A file that has gone needs no advice.
+    /// Releases the cached pages above the limit, without holding a lock. Files that were removed are skipped.
     fn release_pages(&self) {
         for piece in std::iter::from_fn(|| self.cached.lock().surplus()) {
             let (view, ()) = self.view(|| ());
@@ -252,7 +258,7 @@ impl Files {
         }
     }
 
-    /// A handle of a file in `view`.
+    /// Opens a file of `view`, or returns its cached handle.
     pub(super) fn open(&self, view: &View, number: u64) -> io::Result<Arc<File>> {
         if let Some((_, file)) = self.open.lock().iter().find(|(held, _)| *held == number) {
             return Ok(Arc::clone(file));
@@ -260,7 +266,7 @@ impl Files {
         let stored = view.0.get(&number).ok_or(io::ErrorKind::NotFound)?;
         let file = Arc::new(File::open(&stored.path)?);
         let mut open = self.open.lock();
-        if !stored.goes.load(Ordering::Relaxed) {
+        if !stored.obsolete.load(Ordering::Relaxed) {
             open.push_back((number, Arc::clone(&file)));
         }
         if open.len() > self.open_max {
@@ -270,8 +276,8 @@ impl Files {
     }
 }
 
-pub(super) fn path_of(folder: &Path, number: u64) -> PathBuf {
-    folder.join(format!("{number:016x}.{EXTENSION}"))
+pub(super) fn path_of(directory: &Path, number: u64) -> PathBuf {
+    directory.join(format!("{number:016x}.{EXTENSION}"))
 }
 
 fn number_of(path: &Path) -> Option<u64> {

@@ -1,17 +1,18 @@
-//! The journal: every write of a node, once and in order, and for good the messages in it.
+//! The journal: a node's append-only log of all writes, and the permanent home of message bodies.
 //!
-//! A write goes to the end of the current file and is synced there. What is small is then also in the tables, and is
-//! needed here only until these are on disk. What is large, the messages, stays here alone: the tables say where. So
-//! a message is written once, where a write-ahead log and a store behind it write it twice.
+//! A write is appended to the current file and synced. Small rows are then also applied to RocksDB (the "tables"), and
+//! the journal needs them only until RocksDB has flushed. Large values, the messages, stay only in the journal, and
+//! RocksDB stores their locations. A message is thus written once, not twice as with a write-ahead log in front of a
+//! store.
 //!
-//! This room knows files and nothing of tables. Its format is in `record.rs`. The idea of values beside the keys is
-//! that of WiscKey (Lu et al., FAST 2016); a log that is the store is older.
+//! This module deals with files and does not depend on RocksDB. The format is described in `record.rs`. Separating
+//! values from keys follows WiscKey (Lu et al., FAST 2016); using the log as the store is an older idea.
 
 mod contents;
 mod files;
 #[cfg(test)]
 mod imitation_tests;
-mod living;
+mod marker;
 mod page_cache;
 mod record;
 mod recovery;
@@ -19,7 +20,7 @@ mod salt;
 mod syncing;
 #[cfg(test)]
 mod tests;
-mod witness;
+mod usage;
 
 use std::fs::File;
 use std::io::{self, IoSlice, Seek as _, SeekFrom, Write as _};
@@ -27,63 +28,66 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rustix::io::Errno;
 
-pub use contents::Contents;
+pub use contents::FileValues;
 pub use files::{Files, View};
-pub use living::Living;
-pub use record::{ELSEWHERE, KEY_BYTES, PLACE_BYTES, Place};
+pub use record::{ELSEWHERE, KEY_BYTES, LOCATION_BYTES, ValueLocation};
 pub use salt::{Salt, Salting};
+pub use usage::FileUsage;
 
-pub(crate) use witness::Witness;
+pub(crate) use marker::SyncMarker;
 
 use crate::engine::EngineError;
 use record::{HEAD_BYTES, Head, ITEM_BYTES, Item};
 use recovery::Replay;
 
-pub use syncing::Syncing;
+pub use syncing::SyncState;
 
-/// Records up to this size are written over zeros: a sync that makes no file longer takes half the time. Larger ones
-/// are better written once.
+/// Records up to this size are written over preallocated zeros, because a sync that does not extend the file takes half
+/// the time. For larger records the extra write costs more than it saves.
 const SMALL_BYTES: u64 = 16 * 1024;
-/// Zeros that are written ahead, in pieces: what the page cache gets in one piece it keeps as one large page.
+/// Number of zero buffers written ahead. They are written separately, because the page cache would keep one large write
+/// as one large page.
 const AHEAD_PIECES: u64 = 16;
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
-const WITNESS: &str = "witness";
+const MARKER_FILE: &str = "witness";
 
-/// How the journal works.
+/// Settings of the journal.
 #[derive(Clone, Copy, Debug)]
 pub struct JournalOptions {
-    /// Bytes after which a file is complete.
+    /// The size in bytes at which a file is completed.
     pub file_bytes: u64,
-    /// Bytes of what was written last that are left in the page cache. Readers further behind keep a quarter as much.
+    /// Bytes of the most recent journal writes that stay in the page cache. Lagging readers can keep a further quarter
+    /// of this.
     pub page_cache_bytes: u64,
-    /// Files that are kept open for readers.
+    /// Maximum number of files kept open for readers.
     pub open_files_max: usize,
-    /// Whether anything is synced. Only tests that must see data lost say no.
+    /// Whether writes are synced. Only tests that must observe data loss disable this.
     pub sync: bool,
-    /// What [`Journal::start_salting`] had stored, if it was ever called.
+    /// The value that [`Journal::start_salting`] stored, if it was ever called.
     pub salting: Option<Salting>,
 }
 
-/// How much of the journal is in the tables. They say so themselves, with every write.
+/// How much of the journal has been applied to RocksDB. It is stored there with every write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// The file that was written to.
+    /// The number of the file that was being written.
     pub file: u64,
-    /// The first record of that file.
+    /// The sequence number of that file's first record.
     pub file_began: u64,
-    /// The last record that they have.
+    /// The sequence number of the last applied record.
     pub sequence: u64,
 }
 
 impl Position {
-    /// As a row.
+    /// Encodes the value of its row.
     pub fn encode(&self) -> Vec<u8> {
         [self.file, self.file_began, self.sequence].iter().flat_map(|number| number.to_be_bytes()).collect()
     }
 
-    /// Back from a row. `None` if it has another shape.
+    /// Decodes the value of a row. Returns `None` if it is malformed.
     pub fn decode(row: &[u8]) -> Option<Position> {
         let (numbers, rest) = row.as_chunks::<8>();
         let [file, file_began, sequence] = numbers else { return None };
@@ -94,8 +98,8 @@ impl Position {
     }
 }
 
-/// A record that is being put together. Nothing is written before [`Journal::commit`].
-pub struct Draft<'a> {
+/// A record under construction. Nothing is written before [`Journal::commit`].
+pub struct RecordBuilder<'a> {
     file: u64,
     next_at: u64,
     items: Vec<u8>,
@@ -103,31 +107,31 @@ pub struct Draft<'a> {
     values_bytes: u64,
 }
 
-impl<'a> Draft<'a> {
-    /// Adds a value, in two parts that are stored as one. Returns where it will lie.
-    pub fn put(&mut self, key: [u8; KEY_BYTES], parts: [&'a [u8]; 2]) -> Place {
+impl<'a> RecordBuilder<'a> {
+    /// Adds a value, given as two parts that are concatenated. Returns its future location.
+    pub fn put(&mut self, key: [u8; KEY_BYTES], parts: [&'a [u8]; 2]) -> ValueLocation {
         let bytes = parts[0].len() + parts[1].len();
         let crc = crc32c::crc32c_append(crc32c::crc32c(parts[0]), parts[1]);
         let item = Item { key, bytes: bytes as u32, crc };
         item.encode(&mut self.items);
-        let place = Place { file: self.file, at: self.next_at, bytes: item.bytes, crc };
+        let location = ValueLocation { file: self.file, at: self.next_at, bytes: item.bytes, crc };
         self.values.extend(parts);
         self.values_bytes += bytes as u64;
         self.next_at += bytes as u64;
-        place
+        location
     }
 }
 
-/// The end that is written to.
+/// The writing end of the journal.
 pub struct Journal {
     options: JournalOptions,
     files: Arc<Files>,
-    living: Arc<Mutex<Living>>,
-    syncing: Arc<Syncing>,
+    usage: Arc<Mutex<FileUsage>>,
+    syncing: Arc<SyncState>,
     file: Arc<File>,
     number: u64,
     began: u64,
-    /// Where the next record begins, and how long the file is.
+    /// The offset of the next record in the current file.
     at: u64,
     length: u64,
     last: u64,
@@ -135,42 +139,42 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Opens the journal in `folder`. The tables have what `stored` says; the rows of later records go to `apply`.
-    /// `summaries` are those of complete files that they remember. The caller stores [`Journal::position`] and what
-    /// [`Journal::take_ended`] returns before it writes anything.
+    /// Opens the journal in `directory` and passes the rows of every record after `stored` to `apply`. `summaries` are
+    /// the stored summaries of completed files. Before it writes anything, the caller must store [`Journal::position`]
+    /// and the result of [`Journal::take_ended`].
     ///
-    /// Fails with [`EngineError::Corruption`] if something is damaged or gone that is not in the tables.
+    /// Fails with [`EngineError::Corruption`] if data that RocksDB does not have is damaged or missing.
     pub fn open(
-        folder: &Path,
+        directory: &Path,
         options: JournalOptions,
         stored: Position,
         summaries: Vec<(u64, Vec<u8>)>,
         apply: impl FnMut(&[u8]) -> Result<(), EngineError>,
     ) -> Result<Journal, EngineError> {
-        let (files, witness) = find(folder, options, stored)?;
-        let mut living = Living::default();
+        let (files, marker) = find(directory, options, stored)?;
+        let mut usage = FileUsage::default();
         for (file, summary) in summaries.iter().filter(|(file, _)| *file < stored.file) {
-            living.restore(*file, files.bytes(*file), summary);
+            usage.restore(*file, files.bytes(*file), summary);
         }
-        // Whoever is not remembered was about to go.
+        // An older file without a summary was about to be removed.
         let known = |number: &u64| summaries.iter().any(|(file, _)| file == number);
         let numbers = files.numbers();
         numbers
             .iter()
             .filter(|number| **number < stored.file && !known(number))
             .for_each(|n| files.remove(*n));
-        let replay = Replay { files: &files, stored, witnessed: witness.synced(), syncs: options.sync };
-        let last = replay.run(&mut living, apply)?;
+        let replay = Replay { files: &files, stored, marked: marker.synced(), syncs: options.sync };
+        let last = replay.run(&mut usage, apply)?;
         let ended = numbers.iter().copied().filter(|number| *number >= stored.file).collect();
         let number = numbers.last().copied().unwrap_or(0).max(stored.file) + 1;
         let file = Arc::new(files.create(number).map_err(io_error)?);
         let length = file.metadata().map_err(io_error)?.len();
-        let (files, living) = (Arc::new(files), Arc::new(Mutex::new(living)));
-        let syncing = Arc::new(Syncing::new(options.sync, &file, last, witness));
+        let (files, usage) = (Arc::new(files), Arc::new(Mutex::new(usage)));
+        let syncing = Arc::new(SyncState::new(options.sync, &file, last, marker));
         Ok(Journal {
             options,
             files,
-            living,
+            usage,
             syncing,
             file,
             number,
@@ -182,62 +186,62 @@ impl Journal {
         })
     }
 
-    /// Its files, for readers.
+    /// The journal's files, for readers.
     pub fn files(&self) -> &Arc<Files> {
         &self.files
     }
 
-    /// What waits for the disk.
-    pub fn syncing(&self) -> &Arc<Syncing> {
+    /// The sync state, through which another thread can sync.
+    pub fn syncing(&self) -> &Arc<SyncState> {
         &self.syncing
     }
 
-    /// What of them is alive.
-    pub fn living(&self) -> &Arc<Mutex<Living>> {
-        &self.living
+    /// The live data in each file.
+    pub fn usage(&self) -> &Arc<Mutex<FileUsage>> {
+        &self.usage
     }
 
-    /// The last record.
+    /// The sequence number of the last record.
     pub fn last(&self) -> u64 {
         self.last
     }
 
-    /// The last record, as it is to be stored with its rows; with `ahead` of 1 that of the next one.
+    /// The position to store with the rows of the last record or, if `ahead` is 1, of the next record.
     pub fn position(&self, ahead: u64) -> Position {
         Position { file: self.number, file_began: self.began, sequence: self.last + ahead }
     }
 
-    /// Files that were completed since the last call, with what is to be remembered of each.
+    /// Returns the files completed since the last call, each with the summary to store.
     pub fn take_ended(&mut self) -> Vec<(u64, Vec<u8>)> {
         if self.ended.is_empty() {
             return Vec::new();
         }
-        let living = self.living.lock();
-        std::mem::take(&mut self.ended).into_iter().map(|file| (file, living.summary(file))).collect()
+        let usage = self.usage.lock();
+        std::mem::take(&mut self.ended).into_iter().map(|file| (file, usage.summary(file))).collect()
     }
 
-    /// Begins a record with so many values. May complete a file.
-    pub fn begin<'a>(&mut self, values: usize) -> Result<Draft<'a>, EngineError> {
+    /// Begins a record with `values` values. May complete the current file.
+    pub fn begin<'a>(&mut self, values: usize) -> Result<RecordBuilder<'a>, EngineError> {
         self.syncing.usable()?;
         if self.at >= self.options.file_bytes {
             self.next_file()?;
         }
         let next_at = self.at + (HEAD_BYTES + values * ITEM_BYTES) as u64;
         let (items, parts) = (Vec::with_capacity(values * ITEM_BYTES), Vec::with_capacity(2 * values));
-        Ok(Draft { file: self.number, next_at, items, values: parts, values_bytes: 0 })
+        Ok(RecordBuilder { file: self.number, next_at, items, values: parts, values_bytes: 0 })
     }
 
-    /// Writes a record. It is on the disk once [`Syncing::sync`] has returned, and so is everything before it. No table may
-    /// speak of its values earlier, because tables may reach the disk at any time.
+    /// Writes a record. It and all earlier records are durable once [`SyncState::sync`] has returned. No RocksDB row
+    /// may point to its values before that, because RocksDB can flush at any time.
     ///
-    /// After an error nothing can be written any more.
-    pub fn commit(&mut self, draft: Draft<'_>, rows: &[u8]) -> Result<(), EngineError> {
+    /// After an error, all further writes fail.
+    pub fn commit(&mut self, draft: RecordBuilder<'_>, rows: &[u8]) -> Result<(), EngineError> {
         let written = self.write(draft, rows);
         self.syncing.final_if_failed(written)
     }
 
-    fn write(&mut self, draft: Draft<'_>, rows: &[u8]) -> Result<(), EngineError> {
-        let too_large = |_| EngineError::Io("a write of more than 4 GiB".into());
+    fn write(&mut self, draft: RecordBuilder<'_>, rows: &[u8]) -> Result<(), EngineError> {
+        let too_large = |_| EngineError::Io("a journal record exceeds 4 GiB".into());
         let head = Head {
             file: self.number,
             sequence: self.last + 1,
@@ -266,9 +270,9 @@ impl Journal {
             }
         }
         if head.values > 0 {
-            let mut living = self.living.lock();
+            let mut usage = self.usage.lock();
             for item in Item::decode_all(&draft.items) {
-                living.add(self.number, &item.key, u64::from(item.bytes));
+                usage.add(self.number, &item.key, u64::from(item.bytes));
             }
         }
         self.syncing.moved(&self.file, self.last);
@@ -276,27 +280,27 @@ impl Journal {
         Ok(())
     }
 
-    /// Syncs everything, and gives back what was reserved for more.
+    /// Syncs everything and truncates the preallocated space.
     pub fn close(&mut self) -> Result<(), EngineError> {
         self.syncing.sync()?;
-        self.syncing.bear_witness()?;
+        self.syncing.update_marker()?;
         self.length = self.at;
         self.file.set_len(self.at).map_err(io_error)
     }
 
-    /// Keeps what there is in the new folder `to`, which shares its files with this one.
+    /// Saves a checkpoint in the new directory `to`, using hard links.
     pub fn keep_aside(&mut self, to: &Path) -> Result<(), EngineError> {
         self.next_file()?;
-        self.syncing.bear_witness()?;
+        self.syncing.update_marker()?;
         self.files.share(to, self.number).map_err(io_error)?;
-        Witness::open(&to.join(WITNESS))?.initialize(self.syncing.witnessed())
+        SyncMarker::open(&to.join(MARKER_FILE))?.initialize(self.syncing.marked())
     }
 
-    /// Begins a new file, from which on records are salted. `store` must make its argument durable, and it must be among the
-    /// options of every later [`Journal::open`]. Does nothing if records are salted already.
+    /// Begins a new file, from which on records are salted. `store` must make its argument durable, and that value must
+    /// be passed in the options of every later [`Journal::open`]. Does nothing if records are salted already.
     ///
-    /// A crash at any point is harmless: no salted file exists before `store` has returned, and afterwards no unsalted file
-    /// is begun. After an error nothing can be written any more, because nobody knows what was stored.
+    /// A crash at any point is harmless: no salted file exists before `store` has returned, and afterwards no unsalted
+    /// file is begun. After an error all further writes fail, because it is unknown what was stored.
     pub fn start_salting(
         &mut self,
         salt: Salt,
@@ -322,7 +326,7 @@ impl Journal {
         self.syncing.sync()?;
         self.file = Arc::new(self.files.create(self.number + 1).map_err(io_error)?);
         // Only now may the completed file be removed: it is not the newest any more.
-        self.living.lock().end(self.number, self.length, self.last);
+        self.usage.lock().end(self.number, self.length, self.last);
         self.ended.push(self.number);
         (self.number, self.began) = (self.number + 1, self.last + 1);
         (self.at, self.length) = (0, self.file.metadata().map_err(io_error)?.len());
@@ -331,43 +335,47 @@ impl Journal {
     }
 }
 
-/// The files and the witness in `folder`, which is created if the tables have never seen a journal.
+/// Opens the files and the sync marker in `directory`, which is created if RocksDB has no journal position yet.
 ///
-/// Only the witness and the newest file tell how far the journal reached. Without either, an intact journal cannot be told
-/// from one that has lost its end.
-fn find(folder: &Path, options: JournalOptions, stored: Position) -> Result<(Files, Witness), EngineError> {
+/// Only the marker and the newest file show how far the journal reached. If either is missing, an intact journal cannot
+/// be told from one that has lost its end.
+fn find(
+    directory: &Path,
+    options: JournalOptions,
+    stored: Position,
+) -> Result<(Files, SyncMarker), EngineError> {
     let gone = |what: &Path| {
         EngineError::Corruption(format!("{} is missing: acknowledged writes may be lost", what.display()))
     };
-    let witness_path = folder.join(WITNESS);
+    let marker_path = directory.join(MARKER_FILE);
     if stored.file > 0 {
-        for needed in [folder, witness_path.as_path()] {
+        for needed in [directory, marker_path.as_path()] {
             if !needed.try_exists().map_err(io_error)? {
                 return Err(gone(needed));
             }
         }
     }
-    crate::directory::create(folder).map_err(io_error)?;
-    let files = Files::find(folder, options.page_cache_bytes, options.open_files_max)
-        .map_err(|error| read_error(folder.display(), &error))?;
+    crate::directory::create(directory).map_err(io_error)?;
+    let files = Files::find(directory, options.page_cache_bytes, options.open_files_max)
+        .map_err(|error| read_error(directory.display(), &error))?;
     if let Some(salting) = options.salting {
         files.set_salting(salting);
     }
     // A file is removed only when a later one exists.
     if files.numbers().last().copied().unwrap_or(0) < stored.file {
-        return Err(gone(&files::path_of(folder, stored.file)));
+        return Err(gone(&files::path_of(directory, stored.file)));
     }
-    let mut witness = Witness::open(&witness_path)?;
-    if !witness.is_intact() {
+    let mut marker = SyncMarker::open(&marker_path)?;
+    if !marker.is_intact() {
         if options.sync && stored.sequence > 0 {
             return Err(EngineError::Corruption(format!(
                 "{} is truncated or damaged",
-                witness_path.display()
+                marker_path.display()
             )));
         }
-        witness.initialize(0)?;
+        marker.initialize(0)?;
     }
-    Ok((files, witness))
+    Ok((files, marker))
 }
 
 fn write_all(mut file: &File, at: u64, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
@@ -390,13 +398,13 @@ fn io_error(error: io::Error) -> EngineError {
     }
 }
 
-/// Whether a read failed because the stored bytes are lost: a bad sector, or a checksum or structure that the file system
-/// found broken.
+/// Whether a read failed because the stored bytes are lost: a bad sector, or a checksum or structure that the file
+/// system found broken.
 pub(crate) fn is_unreadable(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EUCLEAN))
+    matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN))
 }
 
-/// The error of reading something that the journal cannot be opened without.
+/// Classifies a failure to read something that is needed to open the journal.
 fn read_error(what: impl std::fmt::Display, error: &io::Error) -> EngineError {
     let why = format!("{what} cannot be read: {error}");
     if is_unreadable(error) { EngineError::Corruption(why) } else { EngineError::Io(why) }

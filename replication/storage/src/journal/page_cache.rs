@@ -1,24 +1,24 @@
-//! How much of the journal stays in the page cache: what was written last, and what was read last before that, each up to a bound.
+//! Bounds the journal's use of the page cache, separately for recently written and recently read data.
 //!
-//! Left to itself the kernel finds a new page for every one that is written or read, and takes old ones back gigabytes at a
-//! time. Where a virtual machine returns free memory to its host, the disk stands still meanwhile. Here as much is given back as
-//! is taken, so the same pages are used again and again.
+//! By default the kernel allocates a new page for each one written or read, and reclaims old pages gigabytes at a time.
+//! On a virtual machine that returns free memory to its host, disk I/O stalls meanwhile. This module releases as many
+//! pages as it uses, so the same pages are reused.
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::os::fd::AsRawFd;
 
-use super::record::Place;
+use super::record::ValueLocation;
 
-/// What is given back at once. A multiple of the largest page: one that lies partly outside would stay.
+/// The unit of release. A multiple of the largest page size, because a page that lies partly outside the range would
+/// stay.
 const PIECE_BYTES: u64 = 4 * 1024 * 1024;
-/// For so many pieces that were written, readers who are further behind may keep one.
+/// Lagging readers may keep one piece for every this many written pieces.
 const WRITTEN_PER_READ: u64 = 4;
-/// What shorter values bring into the cache is left to the kernel. They fill it slowly, and many readers find theirs in the
-/// same pages: each would go to the disk for a few bytes.
+/// Pages read for shorter values are left to the kernel. They fill the cache slowly, and many readers share them: each
+/// reader would otherwise go to the disk for a few bytes.
 const READ_BYTES_MIN: u32 = 16 * 1024;
 
-/// `PIECE_BYTES` of a file, or what it has left. In the order in which they are written.
+/// `PIECE_BYTES` of a file, or its remainder. Pieces sort in the order in which they are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Piece {
     pub(super) file: u64,
@@ -26,7 +26,7 @@ pub(super) struct Piece {
 }
 
 impl Piece {
-    /// Tells the kernel that its pages are not needed. It is advice: nothing is lost by it, and nothing if it is not taken.
+    /// Advises the kernel to drop the piece's pages. No data is lost, whether or not the advice is taken.
     pub(super) fn release(self, file: &File) {
         release(file, self.at, PIECE_BYTES);
     }
@@ -37,44 +37,45 @@ pub(super) fn release_from(file: &File, at: u64) {
     release(file, at - at % PIECE_BYTES, 0);
 }
 
-/// Zero `bytes` reach to the end of the file.
-#[allow(unsafe_code)]
+/// If `bytes` is 0, the range extends to the end of the file.
+#[cfg(target_os = "linux")]
 fn release(file: &File, at: u64, bytes: u64) {
-    let (at, bytes) = (at as libc::off_t, bytes as libc::off_t);
-    // SAFETY: the descriptor is open while `file` is borrowed, and no memory is handed over.
-    let _ = unsafe { libc::posix_fadvise(file.as_raw_fd(), at, bytes, libc::POSIX_FADV_DONTNEED) };
+    let _ = rustix::fs::fadvise(file, at, std::num::NonZeroU64::new(bytes), rustix::fs::Advice::DontNeed);
 }
 
-/// The pieces that were used and not given back. Readers can't push out what was written: others at the end of a log need it.
+#[cfg(not(target_os = "linux"))]
+fn release(_: &File, _: u64, _: u64) {}
+
+/// The pieces that were used and not yet released. Reads never evict written pieces, which tailing readers need.
 pub(super) struct Cached {
     /// Oldest first.
     written: VecDeque<Piece>,
-    /// Older than all of those; least recently used first.
+    /// Pieces older than all of `written`, least recently used first.
     read: VecDeque<Piece>,
     written_max: u64,
 }
 
 impl Cached {
-    /// The piece that is being written stays, whatever the bound, and so does the one that was read last.
+    /// The piece being written and the piece read last always stay, whatever the limit.
     pub(super) fn new(written_bytes_max: u64) -> Self {
         let written_max = (written_bytes_max / PIECE_BYTES).max(1);
         Self { written: VecDeque::new(), read: VecDeque::new(), written_max }
     }
 
-    /// A file is written up to `end`. Files are written one after the other, each from its beginning.
+    /// Records that a file was written up to byte `end`. Files are written in order, each from its beginning.
     pub(super) fn wrote(&mut self, file: u64, end: u64) {
         let last = self.written.back().filter(|last| last.file == file);
         let next = last.map_or(0, |last| last.at + PIECE_BYTES);
         self.written.extend((next..end).step_by(PIECE_BYTES as usize).map(|at| Piece { file, at }));
     }
 
-    /// A value was read.
-    pub(super) fn read(&mut self, place: &Place) {
-        if place.bytes < READ_BYTES_MIN {
+    /// Records that a value was read.
+    pub(super) fn read(&mut self, location: &ValueLocation) {
+        if location.bytes < READ_BYTES_MIN {
             return;
         }
-        let touched = place.at - place.at % PIECE_BYTES..place.at + u64::from(place.bytes);
-        for piece in touched.step_by(PIECE_BYTES as usize).map(|at| Piece { file: place.file, at }) {
+        let touched = location.at - location.at % PIECE_BYTES..location.at + u64::from(location.bytes);
+        for piece in touched.step_by(PIECE_BYTES as usize).map(|at| Piece { file: location.file, at }) {
             if self.written.front().is_some_and(|oldest| piece >= *oldest) {
                 return;
             }
@@ -85,7 +86,7 @@ impl Cached {
         }
     }
 
-    /// Takes out a piece, if there are too many.
+    /// Removes and returns a piece if a limit is exceeded.
     pub(super) fn surplus(&mut self) -> Option<Piece> {
         let beyond = |pieces: &mut VecDeque<Piece>, max: u64| {
             (pieces.len() as u64 > max).then(|| pieces.pop_front()).flatten()
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_goes_first_and_each_piece_once() {
+    fn written_pieces_are_released_once_and_oldest_first() {
         let mut cached = Cached::new(2 * PIECE_BYTES);
         cached.wrote(7, 100);
         cached.wrote(7, 2 * PIECE_BYTES);
@@ -116,7 +117,7 @@ mod tests {
     }
 
     fn read(cached: &mut Cached, file: u64, at: u64, bytes: u32) -> Vec<(u64, u64)> {
-        cached.read(&Place { file, at, bytes, crc: 0 });
+        cached.read(&ValueLocation { file, at, bytes, crc: 0 });
         surplus(cached)
     }
 
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn of_what_was_read_the_least_recently_used_goes() {
+    fn read_pieces_are_released_in_lru_order() {
         let mut cached = full();
         assert_eq!(read(&mut cached, 3, PIECE_BYTES - 1, READ_BYTES_MIN), [], "it lies in two pieces");
         assert_eq!(read(&mut cached, 3, 0, READ_BYTES_MIN), [], "the first of them again");
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_give_back_nothing_of_what_was_written_last() {
+    fn reads_do_not_evict_written_pieces() {
         let mut cached = full();
         for piece in 2..10 {
             assert_eq!(read(&mut cached, 9, piece * PIECE_BYTES, READ_BYTES_MIN), []);
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_being_written_stays() {
+    fn piece_being_written_is_kept() {
         let mut cached = Cached::new(0);
         for end in [1, 2, PIECE_BYTES] {
             cached.wrote(1, end);

@@ -1,14 +1,14 @@
-//! One write as it stands in a file of the journal.
+//! The format of a journal record, which holds one write.
 //!
-//! A record begins on a block of its own, so that what comes behind a damaged one can still be found:
+//! Each record begins on a block boundary, so that the records after a damaged one can still be found:
 //!
 //! | bytes | field |
 //! |---|---|
 //! | 4 | `MJ`, 0, version: 1, or 2 if it is salted |
 //! | 4 | CRC32C of everything from here through the last item |
-//! | 8 | the file, so that nothing that lay there before is taken for a record |
-//! | 8 | sequence: records count from 1, over all files |
-//! | 8 | through which sequence the disk had said "synced" when this one was written |
+//! | 8 | file number, so that the old contents of a recycled file are not taken for records |
+//! | 8 | sequence number, from 1, across all files |
+//! | 8 | the last synced sequence number when this record was written |
 //! | 4, 4, 4 | number of values, bytes of the values, bytes of the rows |
 //! | 4 | CRC32C of the rows |
 //! | 24 each | items: key 16, bytes 4, CRC32C 4, one for each value |
@@ -16,28 +16,28 @@
 //! | | the rows |
 //! | | zeros up to the next block |
 //!
-//! Numbers are little-endian. What the rows are is for whoever writes them to know.
+//! Numbers are little-endian. The rows are opaque to the journal.
 //!
-//! In version 2 (data directory format 3) the file is XORed with the first 8 bytes of the [`Salt`], and the CRC of the head
-//! continues from the value of its last 4.
+//! In version 2 (data directory format 3) the file number is XORed with the first 8 bytes of the [`Salt`], and the
+//! header's CRC is seeded with its last 4 bytes.
 
 use super::salt::Salt;
 
 /// Records begin at multiples of this.
 pub(crate) const BLOCK_BYTES: u64 = 4096;
-/// Bytes of the fields in front.
+/// Size of the fixed header.
 pub(crate) const HEAD_BYTES: usize = 48;
-/// Bytes of one item.
+/// Size of one item.
 pub(crate) const ITEM_BYTES: usize = 24;
-/// Bytes of the key that every value has.
+/// Size of a value's key, in bytes.
 pub const KEY_BYTES: usize = 16;
 
 const MAGIC: [u8; 4] = *b"MJ\0\x01";
 const SALTED_MAGIC: [u8; 4] = *b"MJ\0\x02";
-/// The CRC covers what stands behind itself.
+/// The header CRC covers the bytes that follow it.
 const COVERED_FROM: usize = 8;
 
-/// The fields in front.
+/// The fixed header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) file: u64,
@@ -55,22 +55,22 @@ impl Head {
         self.values as usize * ITEM_BYTES
     }
 
-    /// Where the values begin, from the beginning of the record.
+    /// The offset of the values within the record.
     pub(crate) fn values_at(&self) -> u64 {
         (HEAD_BYTES + self.items_bytes()) as u64
     }
 
-    /// Where the rows begin, from the beginning of the record.
+    /// The offset of the rows within the record.
     pub(crate) fn rows_at(&self) -> u64 {
         self.values_at() + u64::from(self.values_bytes)
     }
 
-    /// Bytes from here to the next record.
+    /// The size of the record, including padding.
     pub(crate) fn record_bytes(&self) -> u64 {
         (self.rows_at() + u64::from(self.rows_bytes)).next_multiple_of(BLOCK_BYTES)
     }
 
-    /// Head and items as they are written.
+    /// Encodes the header and the items.
     pub(crate) fn encode(&self, items: &[u8], salt: Option<Salt>) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEAD_BYTES + items.len());
         out.extend_from_slice(&magic(salt));
@@ -87,7 +87,7 @@ impl Head {
         out
     }
 
-    /// The fields, not yet checked: the items are needed for that, and this says how many there are.
+    /// Parses the header without verifying it. The checksum covers the items, whose number the header gives.
     pub(crate) fn peek(bytes: &[u8; HEAD_BYTES], salt: Option<Salt>) -> Option<Head> {
         (bytes[..4] == magic(salt)).then(|| Head {
             file: u64_at(bytes, 8) ^ salt.map_or(0, Salt::file_mask),
@@ -100,7 +100,7 @@ impl Head {
         })
     }
 
-    /// Whether head and items, as they were read, are what was written.
+    /// Whether the header and the items match their checksum.
     pub(crate) fn holds(front: &[u8], salt: Option<Salt>) -> bool {
         front.len() >= HEAD_BYTES && checksum(front, salt) == u32_at(front, 4)
     }
@@ -116,7 +116,7 @@ fn checksum(front: &[u8], salt: Option<Salt>) -> u32 {
 
 /// Whether a block other than the first of the record made of `parts` may begin like an unsalted head.
 pub(crate) fn imitates_head<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> bool {
-    // From the beginning of the part at hand.
+    // Relative to the start of the current part.
     let mut next_block = BLOCK_BYTES as usize;
     for part in parts {
         while next_block < part.len() {
@@ -130,7 +130,7 @@ pub(crate) fn imitates_head<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> bo
     false
 }
 
-/// What is said of one value in front of the values.
+/// The descriptor of one value. Items precede the values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Item {
     pub(crate) key: [u8; KEY_BYTES],
@@ -155,28 +155,28 @@ impl Item {
     }
 }
 
-/// Where a value lies, and what it must be: what stands in its row in place of it.
+/// The location and checksum of a value in the journal. RocksDB stores it in place of the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
-    /// The file.
+pub struct ValueLocation {
+    /// The file number.
     pub file: u64,
-    /// Where it begins there.
+    /// The byte offset in the file.
     pub at: u64,
-    /// Its length.
+    /// The length in bytes.
     pub bytes: u32,
-    /// Its CRC32C.
+    /// The CRC32C of the value.
     pub crc: u32,
 }
 
-/// Bytes of a place in a row.
-pub const PLACE_BYTES: usize = 25;
-/// What a row begins with whose value lies in the journal. Such a value may begin with anything.
+/// Size of an encoded [`ValueLocation`], in bytes.
+pub const LOCATION_BYTES: usize = 25;
+/// The first byte of a row that holds a [`ValueLocation`]. The value itself may begin with any byte.
 pub const ELSEWHERE: u8 = 0;
 
-impl Place {
-    /// As it stands in a row.
-    pub fn encode(&self) -> [u8; PLACE_BYTES] {
-        let mut out = [ELSEWHERE; PLACE_BYTES];
+impl ValueLocation {
+    /// Encodes the value of its row.
+    pub fn encode(&self) -> [u8; LOCATION_BYTES] {
+        let mut out = [ELSEWHERE; LOCATION_BYTES];
         out[1..9].copy_from_slice(&self.file.to_le_bytes());
         out[9..17].copy_from_slice(&self.at.to_le_bytes());
         out[17..21].copy_from_slice(&self.bytes.to_le_bytes());
@@ -184,12 +184,16 @@ impl Place {
         out
     }
 
-    /// Back from a row. `None` if it has another shape.
-    pub fn decode(row: &[u8]) -> Option<Place> {
-        let row: &[u8; PLACE_BYTES] = row.try_into().ok()?;
-        let place =
-            Place { file: u64_at(row, 1), at: u64_at(row, 9), bytes: u32_at(row, 17), crc: u32_at(row, 21) };
-        (row[0] == ELSEWHERE).then_some(place)
+    /// Decodes the value of a row. Returns `None` if it is malformed.
+    pub fn decode(row: &[u8]) -> Option<ValueLocation> {
+        let row: &[u8; LOCATION_BYTES] = row.try_into().ok()?;
+        let location = ValueLocation {
+            file: u64_at(row, 1),
+            at: u64_at(row, 9),
+            bytes: u32_at(row, 17),
+            crc: u32_at(row, 21),
+        };
+        (row[0] == ELSEWHERE).then_some(location)
     }
 }
 
@@ -238,7 +242,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn one_flipped_bit_in_front_is_always_found(
+        fn header_bit_flip_is_always_detected(
             sequence: u64, keys in prop::collection::vec(any::<[u8; 16]>(), 0..5),
             at in any::<prop::sample::Index>(), bit in 0u8..8, salt: Option<[u8; 12]>,
         ) {
@@ -259,14 +263,14 @@ mod tests {
         }
 
         #[test]
-        fn places_round_trip(file: u64, at: u64, bytes: u32, crc: u32) {
-            let place = Place { file, at, bytes, crc };
-            prop_assert_eq!(Place::decode(&place.encode()), Some(place));
+        fn locations_round_trip(file: u64, at: u64, bytes: u32, crc: u32) {
+            let location = ValueLocation { file, at, bytes, crc };
+            prop_assert_eq!(ValueLocation::decode(&location.encode()), Some(location));
         }
 
         #[test]
         fn any_bytes_decode_without_panic(row in prop::collection::vec(any::<u8>(), 0..60)) {
-            prop_assert!(Place::decode(&row).is_none_or(|_| row.len() == PLACE_BYTES));
+            prop_assert!(ValueLocation::decode(&row).is_none_or(|_| row.len() == LOCATION_BYTES));
             let _ = Head::holds(&row, None);
         }
     }

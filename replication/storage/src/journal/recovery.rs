@@ -1,8 +1,8 @@
-//! Reading the journal after a stop, however that came about.
+//! Replays the journal after a clean or unclean shutdown.
 //!
-//! The tables have everything up to some record; what came later is applied again. The last records may be there in
-//! part: nobody was told that they are stored. Anything else that is not as it was written is damage. Which of both
-//! it is follows from what the disk had said "synced" to: later records say it, and so does the witness.
+//! RocksDB has everything up to some record, and later records are applied again. The last records may be torn, which
+//! is harmless because they were never acknowledged. Any other mismatch is corruption. The last synced record separates
+//! the two cases; later records and the sync marker both name it.
 
 use std::fs::File;
 use std::io;
@@ -10,39 +10,39 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use super::files::{Files, View};
-use super::living::Living;
 use super::record::{BLOCK_BYTES, HEAD_BYTES, Head, Item};
 use super::salt::Salt;
+use super::usage::FileUsage;
 use super::{Position, io_error, is_unreadable, page_cache, read_error};
 use crate::engine::EngineError;
 
-/// One file while it is read.
-pub(super) struct Reading {
+/// Reads the records of one file.
+pub(super) struct FileReader {
     file: Arc<File>,
     number: u64,
     salt: Option<Salt>,
     pub(super) bytes: u64,
 }
 
-/// A record whose head and items are whole.
+/// A record whose header and items are intact.
 pub(super) struct Record {
     pub(super) head: Head,
     pub(super) items: Vec<Item>,
 }
 
-/// What became of the rest of a record.
-enum Rest {
+/// The result of verifying a record's values and rows.
+enum RecordBody {
     Whole(Vec<u8>),
-    /// The rows are whole; a value is not.
+    /// The rows are intact, but a value is not.
     ValueDamaged(Vec<u8>),
     Damaged,
 }
 
-impl Reading {
-    pub(super) fn open(files: &Files, view: &View, number: u64) -> io::Result<Reading> {
+impl FileReader {
+    pub(super) fn open(files: &Files, view: &View, number: u64) -> io::Result<FileReader> {
         let file = files.open(view, number)?;
         let bytes = file.metadata()?.len();
-        Ok(Reading { file, number, salt: files.salt_of(number), bytes })
+        Ok(FileReader { file, number, salt: files.salt_of(number), bytes })
     }
 
     /// The record that begins at `at`, if one does.
@@ -57,8 +57,9 @@ impl Reading {
         Ok(front.map(|front| Record { head, items: Item::decode_all(&front[HEAD_BYTES..]).collect() }))
     }
 
-    /// `None` if the file ends before, or the bytes are lost. Like a wrong checksum that is damage in a record that was
-    /// synced, and otherwise the end: a failed write may leave unreadable blocks. Any other failure is an error.
+    /// Returns `None` if the file is too short or the bytes are unreadable. Like a wrong checksum, that is corruption
+    /// in a synced record and otherwise the end of the journal: a failed write may leave unreadable blocks. Any other
+    /// failure is an error.
     fn part(&self, at: u64, bytes: usize) -> Result<Option<Vec<u8>>, EngineError> {
         if at + bytes as u64 > self.bytes {
             return Ok(None);
@@ -71,11 +72,11 @@ impl Reading {
         }
     }
 
-    fn rest(&self, at: u64, record: &Record) -> Result<Rest, EngineError> {
+    fn rest(&self, at: u64, record: &Record) -> Result<RecordBody, EngineError> {
         let head = &record.head;
         let rows = self.part(at + head.rows_at(), head.rows_bytes as usize)?;
         let Some(rows) = rows.filter(|rows| crc32c::crc32c(rows) == head.rows_crc) else {
-            return Ok(Rest::Damaged);
+            return Ok(RecordBody::Damaged);
         };
         let values = self.part(at + head.values_at(), head.values_bytes as usize)?.unwrap_or_default();
         let mut values = values.as_slice();
@@ -83,13 +84,13 @@ impl Reading {
             let value = values.split_off(..item.bytes as usize);
             value.is_some_and(|value| crc32c::crc32c(value) == item.crc)
         });
-        Ok(if whole { Rest::Whole(rows) } else { Rest::ValueDamaged(rows) })
+        Ok(if whole { RecordBody::Whole(rows) } else { RecordBody::ValueDamaged(rows) })
     }
 
-    /// Through which record the disk had synced, as far as the records from `at` on say so. Record `next` belongs at `at`.
+    /// The highest synced sequence number that the records from offset `at` on report. Record `next` belongs at `at`.
     ///
-    /// A message may look like a record, so values are not searched, and a head counts only where it could stand: every
-    /// record takes a block or more, and is written before it is synced.
+    /// A message may look like a record, so values are skipped, and a header counts only if it is plausible: every
+    /// record takes at least one block, and is written before it is synced.
     fn synced_behind(&self, at: u64, next: u64) -> u64 {
         let (mut block, mut synced) = (at, 0);
         while block < self.bytes {
@@ -103,31 +104,31 @@ impl Reading {
     }
 }
 
-/// What is needed to tell a torn end from damage.
+/// The inputs of a replay, which must tell a torn tail from corruption.
 pub(super) struct Replay<'a> {
     pub(super) files: &'a Files,
-    /// What the tables have.
+    /// The position that RocksDB has stored.
     pub(super) stored: Position,
-    /// Through which record the witness saw the disk sync.
-    pub(super) witnessed: u64,
-    /// Whether anything is synced at all.
+    /// The last synced record according to the sync marker.
+    pub(super) marked: u64,
+    /// Whether syncing is enabled.
     pub(super) syncs: bool,
 }
 
 impl Replay<'_> {
-    /// Gives the rows of every record that the tables lack to `apply`, in order, and tells `living` what the files
-    /// hold. Returns the last record; all of them are on the disk then.
+    /// Passes the rows of every record that RocksDB lacks to `apply`, in order, and adds the files' values to `usage`.
+    /// Returns the last sequence number; all records through it are then durable.
     pub(super) fn run(
         &self,
-        living: &mut Living,
+        usage: &mut FileUsage,
         mut apply: impl FnMut(&[u8]) -> Result<(), EngineError>,
     ) -> Result<u64, EngineError> {
         let numbers: Vec<u64> =
             self.files.numbers().into_iter().filter(|number| *number >= self.stored.file).collect();
         let (view, ()) = self.files.view(|| ());
-        let files: Vec<Reading> = numbers
+        let files: Vec<FileReader> = numbers
             .iter()
-            .map(|number| Reading::open(self.files, &view, *number))
+            .map(|number| FileReader::open(self.files, &view, *number))
             .collect::<io::Result<_>>()
             .map_err(|error| read_error("a journal file", &error))?;
         if self.syncs {
@@ -135,7 +136,7 @@ impl Replay<'_> {
         }
         let mut next = match numbers.first() {
             Some(first) if *first == self.stored.file => self.stored.file_began,
-            // It went when all of it was in the tables and nothing in it was alive.
+            // The stored file was removed, after all of it was flushed and no value in it was live.
             _ => self.stored.sequence + 1,
         };
         for (nth, file) in files.iter().enumerate() {
@@ -150,14 +151,14 @@ impl Replay<'_> {
                 if next > self.stored.sequence {
                     let synced = || self.synced(file, at, next, &files[nth + 1..]);
                     match file.rest(at, &record)? {
-                        Rest::Whole(rows) => apply(&rows)?,
+                        RecordBody::Whole(rows) => apply(&rows)?,
                         _ if next > synced() => break,
-                        Rest::ValueDamaged(rows) => apply(&rows)?,
-                        Rest::Damaged => return Err(missing(next, file)),
+                        RecordBody::ValueDamaged(rows) => apply(&rows)?,
+                        RecordBody::Damaged => return Err(missing(next, file)),
                     }
                 }
                 for item in &record.items {
-                    living.add(file.number, &item.key, u64::from(item.bytes));
+                    usage.add(file.number, &item.key, u64::from(item.bytes));
                 }
                 next += 1;
                 at += record.head.record_bytes();
@@ -165,27 +166,27 @@ impl Replay<'_> {
             if next <= file.synced_behind(at, next) {
                 return Err(missing(next, file));
             }
-            living.end(file.number, file.bytes, next - 1);
+            usage.end(file.number, file.bytes, next - 1);
         }
-        match next <= self.witnessed {
+        match next <= self.marked {
             true => Err(EngineError::Corruption(format!(
-                "the journal ends before write {next}, but later ones had been synced"
+                "the journal ends before record {next}, which had been synced"
             ))),
-            // Tables may reach the disk before records do that nobody had asked to sync.
+            // RocksDB may have flushed the rows of records that were never synced.
             false => Ok((next - 1).max(self.stored.sequence)),
         }
     }
 
-    /// Makes sure that the disk has the records of a file that the witness does not vouch for: from here on tables refer to
+    /// Makes the records of a file that the sync marker does not cover durable, because from here on RocksDB refers to
     /// them and Raft counts them towards quorums.
     ///
-    /// After a kill they may be in dirty pages, which a sync writes. After a failed sync they are in pages that the kernel
-    /// has marked clean, so that every later sync succeeds without writing them. Those pages are dropped, to see what the
-    /// disk has; and as dropping is only advice, the records that are still there are written again.
-    fn make_durable(&self, file: &Reading) -> Result<(), EngineError> {
+    /// After a kill they may be in dirty pages, which a sync writes. After a failed sync they are in pages that the
+    /// kernel has marked clean, so that every later sync succeeds without writing them. Those pages are dropped, to see
+    /// what the disk has; and as dropping is only advice, the records that are still there are written again.
+    fn make_durable(&self, file: &FileReader) -> Result<(), EngineError> {
         file.file.sync_data().map_err(io_error)?;
         let mut from = 0;
-        while let Some(record) = file.record(from)?.filter(|record| record.head.sequence <= self.witnessed) {
+        while let Some(record) = file.record(from)?.filter(|record| record.head.sequence <= self.marked) {
             from += record.head.record_bytes();
         }
         page_cache::release_from(&file.file, from);
@@ -193,7 +194,7 @@ impl Replay<'_> {
         let mut at = from;
         while let Some(record) = file.record(at)? {
             let bytes = record.head.record_bytes().min(file.bytes - at);
-            // Replay decides what a record costs that cannot be read.
+            // Replay decides how to treat an unreadable record.
             if let Some(whole) = file.part(at, bytes as usize)? {
                 writable.write_all_at(&whole, at).map_err(io_error)?;
             }
@@ -202,15 +203,18 @@ impl Replay<'_> {
         writable.sync_data().map_err(io_error)
     }
 
-    fn synced(&self, file: &Reading, at: u64, next: u64, later: &[Reading]) -> u64 {
+    fn synced(&self, file: &FileReader, at: u64, next: u64, later: &[FileReader]) -> u64 {
         let later =
             later.iter().filter_map(|file| file.record(0).ok()?).map(|record| record.head.synced).max();
-        self.witnessed.max(file.synced_behind(at, next)).max(later.unwrap_or(0))
+        self.marked.max(file.synced_behind(at, next)).max(later.unwrap_or(0))
     }
 }
 
-fn missing(sequence: u64, file: &Reading) -> EngineError {
-    EngineError::Corruption(format!("write {sequence} is damaged or gone: journal file {:x}", file.number))
+fn missing(sequence: u64, file: &FileReader) -> EngineError {
+    EngineError::Corruption(format!(
+        "record {sequence} in journal file {:x} is damaged or missing",
+        file.number
+    ))
 }
 
 #[cfg(test)]
@@ -221,7 +225,7 @@ mod tests {
     fn lost_block_holds_no_record_and_other_read_failures_are_errors() {
         let first_record = |path| {
             let file = Arc::new(File::open(path).expect("opens"));
-            Reading { file, number: 1, salt: None, bytes: BLOCK_BYTES }.record(0)
+            FileReader { file, number: 1, salt: None, bytes: BLOCK_BYTES }.record(0)
         };
         // Reads of the unmapped first page of a process fail with EIO, those of a directory with EISDIR.
         assert!(matches!(first_record("/proc/self/mem"), Ok(None)));

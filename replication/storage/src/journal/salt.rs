@@ -1,11 +1,11 @@
-//! The secret of a data directory that record heads depend on, so that no message can contain a valid head.
+//! A secret per data directory that record headers depend on, so that no message can contain a valid header.
 
 use std::io::{self, Read as _};
 
 const SALT_BYTES: usize = 12;
 
-/// 64 random bits that mask the file number in a head, and 32 that seed its checksum. A CRC alone would leave only 32 bits
-/// to guess, and one file has room for 32,768 guesses.
+/// 64 random bits that mask the file number in a header, and 32 that seed its checksum. A CRC alone would leave only 32
+/// bits to guess, and one file has room for 32,768 guesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Salt(pub [u8; SALT_BYTES]);
 
@@ -28,7 +28,7 @@ impl Salt {
     }
 }
 
-/// Which journal files are salted, and with what. The tables store it.
+/// The salt and the first file that uses it. Stored in RocksDB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Salting {
     /// This file and all later ones hold only salted records, earlier ones only unsalted records.
@@ -38,12 +38,12 @@ pub struct Salting {
 }
 
 impl Salting {
-    /// As a row.
+    /// Encodes the value of its row.
     pub fn encode(&self) -> Vec<u8> {
         [&self.first_file.to_be_bytes()[..], &self.salt.0].concat()
     }
 
-    /// Back from a row. `None` if it has another length.
+    /// Decodes the value of a row. Returns `None` if it is malformed.
     pub fn decode(row: &[u8]) -> Option<Salting> {
         let (first_file, salt) = row.split_first_chunk()?;
         Some(Salting { first_file: u64::from_be_bytes(*first_file), salt: Salt(salt.try_into().ok()?) })

@@ -1,4 +1,4 @@
-//! How far the disk has the journal. Whoever writes to its end may go on while somebody else waits for the disk.
+//! Tracks how far the journal is synced, so that one thread can append while another syncs.
 
 use std::fs::File;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,45 +7,46 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 
 use super::io_error;
-use super::witness::Witness;
+use super::marker::SyncMarker;
 use crate::engine::EngineError;
 
-/// The end of the journal, as the disk knows it.
-pub struct Syncing {
-    /// Whether anything is synced at all.
+/// The written and the synced end of the journal.
+pub struct SyncState {
+    /// Whether syncing is enabled.
     syncs: bool,
-    /// The file that is written to, and the last record.
+    /// The current file and the sequence number of the last record.
     end: Mutex<(Arc<File>, u64)>,
-    /// Through which record the disk has said "synced". Locked while it works.
+    /// Held during a sync.
     disk: Mutex<()>,
     synced: AtomicU64,
-    witness: Mutex<Witness>,
+    marker: Mutex<SyncMarker>,
     failed: OnceLock<EngineError>,
 }
 
-impl Syncing {
-    pub(super) fn new(syncs: bool, file: &Arc<File>, last: u64, witness: Witness) -> Self {
+impl SyncState {
+    pub(super) fn new(syncs: bool, file: &Arc<File>, last: u64, marker: SyncMarker) -> Self {
         Self {
             syncs,
             end: Mutex::new((Arc::clone(file), last)),
             disk: Mutex::new(()),
             synced: AtomicU64::new(if syncs { last } else { 0 }),
-            witness: Mutex::new(witness),
+            marker: Mutex::new(marker),
             failed: OnceLock::new(),
         }
     }
 
-    /// The end is here now.
+    /// Records the new end of the journal.
     pub(super) fn moved(&self, file: &Arc<File>, last: u64) {
         *self.end.lock() = (Arc::clone(file), last);
     }
 
-    /// Through which record the disk has said "synced".
+    /// The sequence number of the last synced record.
     pub(super) fn synced(&self) -> u64 {
         self.synced.load(Ordering::Acquire)
     }
 
-    /// After a failure nobody knows what lies at the end, and a sync that is tried again may say yes to what was lost.
+    /// Makes a failure permanent: the state of the tail is then unknown, and a retried sync could succeed for lost
+    /// data.
     pub(super) fn final_if_failed<T>(&self, result: Result<T, EngineError>) -> Result<T, EngineError> {
         if let Err(error) = &result {
             let _ = self.failed.set(error.clone());
@@ -57,7 +58,7 @@ impl Syncing {
         self.failed.get().cloned().map_or(Ok(()), Err)
     }
 
-    /// Syncs everything that was written by now.
+    /// Syncs everything written so far.
     pub fn sync(&self) -> Result<(), EngineError> {
         let _disk = self.disk.lock();
         self.usable()?;
@@ -69,17 +70,17 @@ impl Syncing {
         Ok(())
     }
 
-    /// Remembers how far the disk has synced. The next record says it as well, so this is for the last one, and need not
-    /// hold up whoever waits for that.
-    pub fn bear_witness(&self) -> Result<(), EngineError> {
-        let mut witness = self.witness.lock();
-        if self.synced() <= witness.synced() {
+    /// Writes the last synced sequence number to the sync marker. The next record carries that number too, so the
+    /// marker matters only for the last record and need not delay its acknowledgement.
+    pub fn update_marker(&self) -> Result<(), EngineError> {
+        let mut marker = self.marker.lock();
+        if self.synced() <= marker.synced() {
             return Ok(());
         }
-        self.final_if_failed(witness.record(self.synced(), false))
+        self.final_if_failed(marker.record(self.synced(), false))
     }
 
-    pub(super) fn witnessed(&self) -> u64 {
-        self.witness.lock().synced()
+    pub(super) fn marked(&self) -> u64 {
+        self.marker.lock().synced()
     }
 }

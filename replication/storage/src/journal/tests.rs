@@ -1,4 +1,4 @@
-//! What was synced is there again after any stop, whatever lies behind it; what is damaged is never taken for the end.
+//! Synced records survive any stop, and damage is never mistaken for the end of the journal.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,10 +17,10 @@ const SMALL: JournalOptions = JournalOptions {
 
 /// Rows are what was written, as text; values follow from their number.
 struct Store {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     journal: Option<Journal>,
     rows: Vec<Vec<u8>>,
-    places: BTreeMap<u32, Place>,
+    places: BTreeMap<u32, ValueLocation>,
 }
 
 fn value(number: u32) -> Vec<u8> {
@@ -29,17 +29,17 @@ fn value(number: u32) -> Vec<u8> {
 
 impl Store {
     fn new() -> Store {
-        Store::within(tempfile::tempdir().expect("a folder"))
+        Store::within(tempfile::tempdir().expect("a directory"))
     }
 
     /// Beside this program: temporary files may have nothing but their pages.
     fn on_a_disk() -> Store {
         let program = std::env::current_exe().expect("this program");
-        Store::within(tempfile::tempdir_in(program.parent().expect("its folder")).expect("a folder"))
+        Store::within(tempfile::tempdir_in(program.parent().expect("its folder")).expect("a directory"))
     }
 
-    fn within(folder: tempfile::TempDir) -> Store {
-        let mut store = Store { folder, journal: None, rows: Vec::new(), places: BTreeMap::new() };
+    fn within(directory: tempfile::TempDir) -> Store {
+        let mut store = Store { directory, journal: None, rows: Vec::new(), places: BTreeMap::new() };
         store.open(Position::default()).expect("opens");
         store
     }
@@ -48,7 +48,7 @@ impl Store {
     fn open(&mut self, stored: Position) -> Result<Vec<Vec<u8>>, EngineError> {
         self.journal = None;
         let mut read = Vec::new();
-        let journal = Journal::open(self.folder.path(), SMALL, stored, Vec::new(), |rows| {
+        let journal = Journal::open(self.directory.path(), SMALL, stored, Vec::new(), |rows| {
             read.push(rows.to_vec());
             Ok(())
         })?;
@@ -69,7 +69,7 @@ impl Store {
         if sync || !values.is_empty() {
             journal.syncing().sync().expect("syncs");
         }
-        journal.syncing().bear_witness().expect("remembers");
+        journal.syncing().update_marker().expect("remembers");
         self.rows.push(rows);
     }
 
@@ -80,7 +80,7 @@ impl Store {
     }
 
     fn files(&self) -> Vec<PathBuf> {
-        let entries = std::fs::read_dir(self.folder.path()).expect("the folder").flatten();
+        let entries = std::fs::read_dir(self.directory.path()).expect("the directory").flatten();
         let mut files: Vec<_> = entries.map(|entry| entry.path()).collect();
         let is_one = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "journal");
         files.retain(|path| is_one(path) && path.metadata().is_ok_and(|meta| meta.len() > 0));
@@ -90,13 +90,13 @@ impl Store {
 
     /// How many files wait to be written over.
     fn spares(&self) -> usize {
-        let entries = std::fs::read_dir(self.folder.path()).expect("the folder").flatten();
+        let entries = std::fs::read_dir(self.directory.path()).expect("the directory").flatten();
         entries.filter(|entry| entry.path().extension().is_some_and(|extension| extension == "spare")).count()
     }
 }
 
 #[test]
-fn everything_is_read_again_in_order_over_files() {
+fn replay_is_in_order_across_files() {
     let mut store = Store::new();
     (0..60).for_each(|n| store.write(n * 2..n * 2 + n % 3, n % 4 == 0));
     assert!(store.files().len() > 2, "{}", store.files().len());
@@ -108,7 +108,7 @@ fn everything_is_read_again_in_order_over_files() {
 }
 
 #[test]
-fn what_the_tables_have_is_not_read_again() {
+fn replay_skips_flushed_records() {
     let mut store = Store::new();
     (0..20).for_each(|n| store.write(n..n + 1, true));
     let stored = store.journal.as_ref().expect("open").position(0);
@@ -119,7 +119,7 @@ fn what_the_tables_have_is_not_read_again() {
 
 /// Power fails: of what was not synced any part may be there, or garbage, or nothing.
 #[test]
-fn an_unfinished_end_is_forgiven_and_everything_synced_is_there() {
+fn torn_tail_is_tolerated_and_synced_records_survive() {
     for keep in (0..12_000).step_by(611) {
         let mut store = Store::new();
         (0..9).for_each(|n| store.write(n..n + 1, true));
@@ -194,7 +194,7 @@ proptest! {
 }
 
 #[test]
-fn a_file_that_is_gone_is_missed() {
+fn missing_journal_file_is_corruption() {
     for gone in [0, 1, usize::MAX] {
         let mut store = Store::new();
         (0..60).for_each(|n| store.write(n..n + 1, true));
@@ -206,21 +206,21 @@ fn a_file_that_is_gone_is_missed() {
 }
 
 #[test]
-fn a_file_goes_when_nobody_reads_from_it() {
+fn obsolete_file_is_removed_after_its_last_reader() {
     let mut store = Store::new();
     (0..60).for_each(|n| store.write(n..n + 1, true));
     let files = Arc::clone(store.journal.as_ref().expect("open").files());
-    let place = store.places[&0];
+    let location = store.places[&0];
     let (view, ()) = files.view(|| ());
-    files.remove(place.file);
-    assert_eq!(files.read(&view, &place).expect("reads"), value(0));
+    files.remove(location.file);
+    assert_eq!(files.read(&view, &location).expect("reads"), value(0));
     drop(view);
     assert!(matches!(store.read(0), Err(EngineError::DamagedValue(_))));
-    assert!(!store.folder.path().join(format!("{:016x}.journal", place.file)).exists());
+    assert!(!store.directory.path().join(format!("{:016x}.journal", location.file)).exists());
 }
 
 #[test]
-fn what_lay_in_a_file_before_is_never_taken_for_a_record() {
+fn recycled_file_contents_are_never_taken_for_records() {
     let mut store = Store::new();
     (0..60).for_each(|n| store.write(n..n + 1, true));
     let stored = store.journal.as_ref().expect("open").position(0);
@@ -242,23 +242,23 @@ fn what_lay_in_a_file_before_is_never_taken_for_a_record() {
 }
 
 #[test]
-fn what_is_kept_aside_is_never_written_over() {
+fn checkpointed_file_is_never_recycled() {
     let mut store = Store::new();
     (0..60).for_each(|n| store.write(n..n + 1, true));
-    let aside = store.folder.path().join("aside");
+    let aside = store.directory.path().join("aside");
     let journal = store.journal.as_mut().expect("open");
     journal.keep_aside(&aside).expect("keeps");
     let shared = |name| std::fs::read(aside.join(name)).expect("reads");
-    let (name, place) = (format!("{:016x}.journal", store.places[&0].file), store.places[&0]);
+    let (name, location) = (format!("{:016x}.journal", store.places[&0].file), store.places[&0]);
     let before = shared(&name);
-    journal.files().remove(place.file);
+    journal.files().remove(location.file);
     assert_eq!(store.spares(), 0, "its pages belong to the copy by now");
     (60..120).for_each(|n| store.write(n..n + 1, true));
     assert!(shared(&name) == before);
 }
 
 #[test]
-fn of_the_files_that_went_one_is_kept() {
+fn one_spare_file_is_kept() {
     let mut store = Store::new();
     (0..1_000).for_each(|n| store.write(n..n + 1, true));
     let files = Arc::clone(store.journal.as_ref().expect("open").files());
@@ -280,7 +280,7 @@ fn cached_bytes(files: &[PathBuf]) -> u64 {
 }
 
 #[test]
-fn what_was_written_long_ago_leaves_the_page_cache_and_is_read_from_the_disk() {
+fn old_writes_leave_the_page_cache_and_stay_readable() {
     let mut store = Store::on_a_disk();
     (0..200).for_each(|n| store.write(n..n + 1, true));
     let mut files = store.files();
@@ -304,14 +304,16 @@ fn a_reader_far_behind_leaves_little_in_the_page_cache() {
         journal.commit(draft, b"rows").expect("writes");
     }
     let (view, ()) = journal.files().view(|| ());
-    places.iter().for_each(|place| assert!(journal.files().read(&view, place).expect("reads") == batch));
+    places
+        .iter()
+        .for_each(|location| assert!(journal.files().read(&view, location).expect("reads") == batch));
     let (left, read) = (cached_bytes(&store.files()), (places.len() * batch.len()) as u64);
     assert!(left < read / 10, "{left} bytes were left in the cache of {read} that were read");
 }
 
 /// A sync that is tried again after it failed says yes, whatever was lost.
 #[test]
-fn after_a_failure_nothing_is_written_any_more() {
+fn write_failure_is_permanent() {
     let mut store = Store::new();
     store.write(0..1, true);
     let file = File::open(store.files().pop().expect("a file")).expect("opens, to read only");

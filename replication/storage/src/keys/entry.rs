@@ -1,4 +1,4 @@
-//! A log entry as stored: 24 bytes of header, protected together with the payload by a CRC32C, then the payload.
+//! The stored form of a log entry: a 24-byte header, then the payload, under one CRC32C.
 
 use bytes::Bytes;
 
@@ -8,20 +8,20 @@ use super::Malformed;
 pub const HEADER_BYTES: usize = 24;
 const VERSION: u8 = 1;
 
-/// What an entry carries. The number is on disk and on the wire.
+/// The kind of a log entry. The number is used on disk and on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum EntryKind {
-    /// Nothing: a leader's first entry.
+    /// A leader's first entry, which has no payload.
     Blank = 0,
     /// A command of the state machine.
     Command = 1,
-    /// A membership.
+    /// A membership configuration.
     Membership = 2,
 }
 
 impl EntryKind {
-    /// From the number on disk.
+    /// Parses the stored tag.
     pub fn from_tag(tag: u8) -> Option<EntryKind> {
         match tag {
             0 => Some(EntryKind::Blank),
@@ -39,13 +39,13 @@ pub struct StoredEntry {
     pub term: u64,
     /// The Raft index.
     pub index: u64,
-    /// What it is.
+    /// The kind of entry.
     pub kind: EntryKind,
-    /// What it carries.
+    /// The encoded command or membership.
     pub payload: Bytes,
 }
 
-/// The header that stands in front of the payload.
+/// Builds the header for a payload.
 pub fn header(term: u64, index: u64, kind: EntryKind, payload: &[u8]) -> [u8; HEADER_BYTES] {
     let mut out = [0; HEADER_BYTES];
     out[0] = VERSION;
@@ -57,7 +57,7 @@ pub fn header(term: u64, index: u64, kind: EntryKind, payload: &[u8]) -> [u8; HE
     out
 }
 
-/// Back from a stored value. A damaged entry is an error, never wrong bytes.
+/// Decodes a stored entry and verifies its checksum.
 pub fn decode(value: Bytes) -> Result<StoredEntry, Malformed> {
     const BAD: Malformed = Malformed("log entry");
     let head: [u8; HEADER_BYTES] = value.get(..HEADER_BYTES).ok_or(BAD)?.try_into().map_err(|_| BAD)?;
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_reserved_is_refused() {
+    fn reserved_header_bytes_must_be_zero() {
         for at in [2, 3] {
             let mut value = header(3, 9, EntryKind::Command, b"x").to_vec();
             value.push(b'x');

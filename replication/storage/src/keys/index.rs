@@ -1,4 +1,4 @@
-//! `index`: group, base offset -> one row a batch.
+//! The `index` column family: maps a group and base offset to the index row of a batch.
 
 use meridian_machine::{IndexRow, Provenance};
 use meridian_model::{GroupId, Offset, UnixMs};
@@ -6,7 +6,7 @@ use meridian_model::{GroupId, Offset, UnixMs};
 use super::{Malformed, u64_at};
 use crate::engine::Range;
 
-/// Bytes of a row. What is behind them says where the batch is from, or may go, and is empty where that is nothing.
+/// Size of the fixed part of a row. The batch's provenance follows, and is empty for an unstamped batch.
 const ROW_BYTES: usize = 60;
 
 /// The key of the batch that begins at `base`.
@@ -14,7 +14,7 @@ pub fn encode(group: GroupId, base: Offset) -> Vec<u8> {
     [group.0.to_be_bytes(), base.0.to_be_bytes()].concat()
 }
 
-/// Back from a key.
+/// Decodes a key.
 pub fn decode(key: &[u8]) -> Result<(GroupId, Offset), Malformed> {
     match (u64_at(key, 0), u64_at(key, 8), key.len()) {
         (Some(group), Some(base), 16) => Ok((GroupId(group), Offset(base))),
@@ -32,7 +32,7 @@ pub fn all(group: GroupId) -> Range {
     Range::prefix(&group.0.to_be_bytes())
 }
 
-/// The row as stored.
+/// Encodes an index row.
 pub fn encode_row(row: &IndexRow) -> Vec<u8> {
     let mut out = Vec::with_capacity(ROW_BYTES);
     out.extend_from_slice(&row.index.to_be_bytes());
@@ -45,7 +45,7 @@ pub fn encode_row(row: &IndexRow) -> Vec<u8> {
     out
 }
 
-/// Back from a stored row.
+/// Decodes an index row.
 pub fn decode_row(bytes: &[u8]) -> Result<IndexRow, Malformed> {
     const BAD: Malformed = Malformed("index");
     let (bytes, provenance) = bytes.split_at_checked(ROW_BYTES).ok_or(BAD)?;

@@ -1,4 +1,4 @@
-//! `log`: group, Raft index -> entry.
+//! The `log` column family: maps a group and Raft index to a log entry.
 
 use meridian_model::GroupId;
 
@@ -10,7 +10,7 @@ pub fn encode(group: GroupId, index: u64) -> Vec<u8> {
     [group.0.to_be_bytes(), index.to_be_bytes()].concat()
 }
 
-/// Back from a key.
+/// Decodes a key.
 pub fn decode(key: &[u8]) -> Result<(GroupId, u64), Malformed> {
     match (u64_at(key, 0), u64_at(key, 8), key.len()) {
         (Some(group), Some(index), 16) => Ok((GroupId(group), index)),

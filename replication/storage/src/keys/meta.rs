@@ -1,50 +1,50 @@
-//! `meta`: group, tag -> the few facts Raft needs of a group.
+//! The `meta` column family: maps a group and tag to an item of Raft metadata.
 
 use meridian_model::GroupId;
 
 use super::{Malformed, u64_at};
 use crate::engine::Range;
 
-/// What a row of this family tells. The number is the tag on disk: never reuse one.
+/// An item of metadata. The number is the tag on disk: never reuse one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub enum Fact {
+pub enum MetaKey {
     /// The vote.
     Vote = 1,
     /// The last purged log position.
     Purged = 2,
-    /// The last position whose effects are in the tables (or were skipped), and the membership in force.
+    /// The last log position that was applied or skipped, and the membership at that position.
     Applied = 3,
-    /// The position the tables came from, where a snapshot was installed that is ahead of `Applied`.
+    /// The position of the state tables, if an installed snapshot is ahead of `Applied`.
     TablesAt = 4,
     /// A snapshot is being moved from staging into place.
     Installing = 5,
-    /// Which replica this is, and of what.
+    /// The identity of this replica and what it replicates.
     Replica = 6,
     /// The start of the log: the boundary that the last trim left.
     Boundary = 7,
-    /// The stored copy is damaged, and how: it is not to be opened.
+    /// The replica is quarantined and must not be opened. The value gives the reason.
     Condemned = 8,
-    /// Of the control group: the nodes that this one neither hears nor speaks to, because they were given up.
+    /// Control group only: the nodes that an unsafe recovery gave up, with which this node does not communicate.
     Fence = 9,
-    /// Of the control group: the cluster that this node joined, or the plan by which it founded one.
+    /// Control group only: the cluster that this node joined, or the plan by which it formed one.
     Origin = 16,
-    /// Of the control group: how many starts and synced writes of log entries or votes this disk has had.
+    /// Control group only: the number of starts and of synced log or vote writes on this disk.
     DiskWrites = 20,
-    /// Of the control group: the latest runs of the node on this disk.
+    /// Control group only: the latest runs of the node on this disk.
     DiskRuns = 21,
-    /// Of the control group: how far the disks of the other nodes have got.
+    /// Control group only: the last known progress of the other nodes' disks.
     PeerDisks = 22,
 }
 
-/// The key of one fact.
-pub fn encode(group: GroupId, fact: Fact) -> Vec<u8> {
+/// The key of one item.
+pub fn encode(group: GroupId, key_kind: MetaKey) -> Vec<u8> {
     let mut out = group.0.to_be_bytes().to_vec();
-    out.push(fact as u8);
+    out.push(key_kind as u8);
     out
 }
 
-/// Back from a key: the group and the tag.
+/// Decodes a key into its group and tag.
 pub fn decode(key: &[u8]) -> Result<(GroupId, u8), Malformed> {
     match (u64_at(key, 0), key.get(8), key.len()) {
         (Some(group), Some(tag), 9) => Ok((GroupId(group), *tag)),
@@ -52,22 +52,22 @@ pub fn decode(key: &[u8]) -> Result<(GroupId, u8), Malformed> {
     }
 }
 
-/// All facts of a group.
+/// All metadata of a group.
 pub fn all(group: GroupId) -> Range {
     Range::prefix(&group.0.to_be_bytes())
 }
 
-/// All facts of all groups.
+/// All metadata of all groups.
 pub fn everything() -> Range {
     Range { from: Vec::new(), to: vec![0xff; 10] }
 }
 
-/// A log position: term and index.
+/// Encodes a log position.
 pub fn encode_position(term: u64, index: u64) -> Vec<u8> {
     [term.to_be_bytes(), index.to_be_bytes()].concat()
 }
 
-/// Back from a stored position.
+/// Decodes a log position into its term and index.
 pub fn decode_position(bytes: &[u8]) -> Result<(u64, u64), Malformed> {
     match (u64_at(bytes, 0), u64_at(bytes, 8), bytes.len()) {
         (Some(term), Some(index), 16) => Ok((term, index)),
@@ -91,7 +91,7 @@ mod tests {
 
         #[test]
         fn keys_round_trip(group: u64) {
-            prop_assert_eq!(decode(&encode(GroupId(group), Fact::Vote)), Ok((GroupId(group), 1)));
+            prop_assert_eq!(decode(&encode(GroupId(group), MetaKey::Vote)), Ok((GroupId(group), 1)));
         }
 
         #[test]

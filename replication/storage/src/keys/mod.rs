@@ -1,5 +1,6 @@
-//! Where everything lies: one file per key family. Keys are big-endian, so that their order is the order
-//! of what they name; every key begins with its group.
+//! The key and value encodings, one module per column family.
+//!
+//! Every key begins with its group id. Keys are big-endian, so that byte order equals numeric order.
 
 pub mod entry;
 pub mod index;
@@ -7,9 +8,9 @@ pub mod log;
 pub mod meta;
 pub mod state;
 
-/// The key of a row does not have the shape of its family.
+/// A key or value does not have the format of its column family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a key or row of the {0} family is malformed")]
+#[error("a key or row of the {0} column family is malformed")]
 pub struct Malformed(pub &'static str);
 
 fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {

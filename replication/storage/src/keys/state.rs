@@ -1,4 +1,4 @@
-//! `state`: group, table tag, key -> a row of a state machine.
+//! The `state` column family: maps a group, table tag and key to a row of a state machine.
 
 use meridian_machine::Table;
 use meridian_model::GroupId;
@@ -15,7 +15,7 @@ pub fn encode(group: GroupId, table: Table, key: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Back from a key.
+/// Decodes a key.
 pub fn decode(key: &[u8]) -> Result<(GroupId, Table, &[u8]), Malformed> {
     let group = u64_at(key, 0).ok_or(Malformed("state"))?;
     let table = key.get(8).copied().and_then(Table::from_tag).ok_or(Malformed("state"))?;

@@ -1,4 +1,4 @@
-//! A copy of an engine's folder for somebody to look at, while the engine goes on.
+//! Saves a checkpoint of a running RocksDB instance for later inspection.
 
 use std::io;
 use std::path::Path;
@@ -9,19 +9,19 @@ use rocksdb::checkpoint::Checkpoint;
 use super::failure::engine_error;
 use crate::engine::EngineError;
 
-/// Keeps the tables of `db`, whose files lie in `from`, in the new folder `to`.
+/// Saves the database `db`, whose files are in `from`, in the new directory `to`.
 pub(super) fn keep_tables(db: &DB, from: &Path, to: &Path) -> Result<(), EngineError> {
     let checkpoint = Checkpoint::new(db).map_err(engine_error)?;
     checkpoint.create_checkpoint(to).or_else(|error| {
-        // A file is gone, or too damaged to be read.
-        tracing::warn!(%error, "no clean copy of the tables can be kept; their files are kept as they lie");
+        // A file is missing or too damaged to read.
+        tracing::warn!(%error, "could not create a RocksDB checkpoint; keeping the raw files instead");
         link_files(from, to)
     })
 }
 
-/// Keeps every file of one folder in the new folder `to`. Those that never change are shared by both.
+/// Copies every file of `from` to the new directory `to`. Immutable files are hard-linked.
 fn link_files(from: &Path, to: &Path) -> Result<(), EngineError> {
-    link(from, to).map_err(|error| EngineError::Io(error.to_string()))
+    link(from, to).map_err(|error| EngineError::Io(format!("{}: {error}", to.display())))
 }
 
 fn link(from: &Path, to: &Path) -> io::Result<()> {
@@ -33,7 +33,7 @@ fn link(from: &Path, to: &Path) -> io::Result<()> {
             true => std::fs::hard_link(&source, &target),
             false => std::fs::copy(&source, &target).map(drop),
         };
-        // It may have been removed meanwhile because nobody needs it any longer.
+        // RocksDB may have deleted the file as obsolete in the meantime.
         kept.or_else(|error| if source.exists() { Err(error) } else { Ok(()) })?;
     }
     std::fs::File::open(to)?.sync_all()

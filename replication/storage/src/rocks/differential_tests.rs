@@ -195,11 +195,11 @@ impl Engines {
             Maintenance::CompleteJournalFile => store.complete_file().expect("completes"),
             Maintenance::MoveValues => {
                 if let [oldest, _, ..] = store.files().numbers()[..] {
-                    chores::empty(store, oldest, &stop).expect("moves");
+                    maintenance::empty(store, oldest, &stop).expect("moves");
                 }
             }
             Maintenance::RaiseFormat => self.rocks.raise_format(FeatureLevel::LATEST).expect("raises"),
-            Maintenance::RemoveDeadFiles => chores::work(store, &stop).expect("removes"),
+            Maintenance::RemoveDeadFiles => maintenance::work(store, &stop).expect("removes"),
         }
     }
 

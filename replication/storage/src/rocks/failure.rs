@@ -1,4 +1,4 @@
-//! What RocksDB's errors mean to us.
+//! Classifies RocksDB errors as engine errors.
 
 use crate::engine::EngineError;
 
@@ -6,19 +6,19 @@ pub(super) fn engine_error(error: rocksdb::Error) -> EngineError {
     let text = error.to_string();
     match error.kind() {
         rocksdb::ErrorKind::ShutdownInProgress => EngineError::Closed,
-        rocksdb::ErrorKind::Corruption | rocksdb::ErrorKind::IOError if speaks_of_values(&text) => {
+        rocksdb::ErrorKind::Corruption | rocksdb::ErrorKind::IOError if is_blob_failure(&text) => {
             EngineError::DamagedValue(text)
         }
         rocksdb::ErrorKind::Corruption | rocksdb::ErrorKind::Incomplete => EngineError::Corruption(text),
         _ if is_failed_read(&text) => EngineError::Corruption(text),
         _ if text.contains("No space left") => EngineError::NoSpace(text),
-        // A file that the manifest names and that is not there was lost, not "not found".
+        // A file that the manifest lists but that does not exist is lost data.
         _ if text.contains("No such file") || text.contains("Corruption") => EngineError::Corruption(text),
         _ => EngineError::Io(text),
     }
 }
 
-/// A database that does not open is damaged as a whole, whatever file it was.
+/// Widens damage to one value to corruption. A database that fails to open is corrupt, whichever file is the cause.
 pub(super) fn whole(error: EngineError) -> EngineError {
     match error {
         EngineError::DamagedValue(why) => EngineError::Corruption(why),
@@ -26,9 +26,9 @@ pub(super) fn whole(error: EngineError) -> EngineError {
     }
 }
 
-/// Whether RocksDB complains of a blob file and of nothing else. It has no code for that: each of its messages
-/// about one names a blob, or the file. Any other file that is named makes it damage of the whole.
-fn speaks_of_values(text: &str) -> bool {
+/// Whether an error concerns only a blob file. RocksDB has no code for that, but each such message mentions a blob or
+/// the file. A message that names any other file means that the database is corrupt.
+fn is_blob_failure(text: &str) -> bool {
     const ELSEWHERE: [&str; 5] = [".sst", "MANIFEST", ".log", "CURRENT", "blob index"];
     let lost = text.contains("Corruption") || text.contains("No such file") || is_failed_read(text);
     let blob = text.contains(".blob") || text.contains(" blob") || text.contains("Blob ");

@@ -1,9 +1,8 @@
-//! Deleted rows leave the tables even where nothing more is written.
+//! Compacts deleted key ranges, so that their space is reclaimed even without further writes.
 //!
-//! RocksDB compacts when writes ask for it, and at the watermark none come. Logs and their indexes lose their beginning
-//! or go whole, so what is dead lies in the gaps before the first row of each group: nothing has to be remembered.
-
-use std::os::fd::AsRawFd;
+//! RocksDB compacts in response to writes, and none arrive once the disk watermark is reached. Logs and indexes lose a
+//! prefix or are deleted whole, so all dead rows lie in the gaps before each group's first row, and no bookkeeping is
+//! needed.
 
 use meridian_model::GroupId;
 
@@ -11,21 +10,21 @@ use super::failure::engine_error;
 use super::store::{Store, bounded};
 use crate::engine::{EngineError, Family, Range};
 
-/// Sizes are estimated by blocks, so a gap with nothing in it may have a few.
+/// Sizes are estimated in blocks, so an empty gap can appear to hold a few.
 const GAP_BYTES_MIN: u64 = 32 * 1024;
 /// Two table files. Closing a larger gap frees more than the files at its two ends cost to rewrite.
 const LARGE_GAP_BYTES: u64 = 128 * 1024 * 1024;
 /// What RocksDB aims to write at most in one compaction.
 const COMPACTION_BYTES_MAX: u64 = 1600 * 1024 * 1024;
 
-/// Keys under which nothing lived when it was found. Rows that came since take no harm.
+/// A key range that had no live rows when it was found. Compacting it does not harm rows written since.
 pub(super) struct Gap {
     family: Family,
     keys: Range,
 }
 
 impl Gap {
-    /// Those of the families in which so much is dead that it pays to write the rest again, and every large one.
+    /// Returns every large gap, and all gaps of column families with enough dead data to justify rewriting the rest.
     pub(super) fn worth_closing(store: &Store) -> Result<Vec<Gap>, EngineError> {
         let mut worth = Vec::new();
         for family in [Family::Log, Family::Index] {
@@ -44,7 +43,7 @@ impl Gap {
         Ok(worth)
     }
 
-    /// One seek for each group.
+    /// Finds the gaps of a column family, with one seek per group.
     fn all_in(store: &Store, family: Family) -> Result<Vec<Gap>, EngineError> {
         let (mut gaps, mut rest) = (Vec::new(), everything());
         let mut options = bounded(&rest);
@@ -67,7 +66,7 @@ impl Gap {
         bytes_in(store, self.family, &self.keys)
     }
 
-    /// Compacts the files that reach into it, unless that came with closing a neighbour.
+    /// Compacts the files that overlap the gap, unless compacting a neighbouring gap has already emptied it.
     pub(super) fn close(self, store: &Store) -> Result<(), EngineError> {
         if self.bytes(store)? >= GAP_BYTES_MIN {
             store.db.compact_range_cf(store.family(self.family)?, Some(self.keys.from), Some(self.keys.to));
@@ -76,12 +75,13 @@ impl Gap {
     }
 }
 
-/// A third must be dead, and there must be room: new files are complete before the old ones go.
+/// At least a third must be dead, and there must be free space, because new files are written before old ones are
+/// deleted.
 fn pays(dead_bytes: u64, live_bytes: u64, free_bytes: u64) -> bool {
     dead_bytes >= live_bytes / 2 && free_bytes / 2 > live_bytes.min(COMPACTION_BYTES_MAX)
 }
 
-/// Whether one gap is worth closing however much is alive elsewhere.
+/// Whether one gap is worth compacting regardless of the live data elsewhere.
 fn pays_alone(gap_bytes: u64, free_bytes: u64) -> bool {
     gap_bytes >= LARGE_GAP_BYTES && free_bytes / 2 > COMPACTION_BYTES_MAX
 }
@@ -91,20 +91,14 @@ fn everything() -> Range {
     Range { from: vec![0], to: vec![0xff; size_of::<GroupId>()] }
 }
 
-/// About what the files hold under these keys, deleted or not.
+/// The approximate size of these keys in the table files, including deleted rows.
 fn bytes_in(store: &Store, family: Family, keys: &Range) -> Result<u64, EngineError> {
     let keys = [rocksdb::Range::new(&keys.from, &keys.to)];
     Ok(store.db.get_approximate_sizes_cf(store.family(family)?, &keys).iter().sum())
 }
 
-#[allow(unsafe_code)]
 fn free_bytes(store: &Store) -> Option<u64> {
-    let folder = std::fs::File::open(store.db.path()).ok()?;
-    // SAFETY: zeroes are a valid `statvfs`, and the folder is open for the whole call.
-    unsafe {
-        let mut stat: libc::statvfs = std::mem::zeroed();
-        (libc::fstatvfs(folder.as_raw_fd(), &mut stat) == 0).then(|| stat.f_bavail * stat.f_frsize)
-    }
+    rustix::fs::statvfs(store.db.path()).ok().map(|stat| stat.f_bavail * stat.f_frsize)
 }
 
 #[cfg(test)]
@@ -119,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn making_room_never_takes_the_last_of_it() {
+    fn gap_compaction_requires_free_space() {
         assert!(pays(900, 100, 300));
         assert!(!pays(900, 100, 150));
         let much = 100 * COMPACTION_BYTES_MAX;

@@ -1,10 +1,10 @@
-//! The engine on RocksDB and the journal: one instance for all groups of a node.
+//! The production engine: one RocksDB instance and one journal for all groups of a node.
 
 mod aside;
-mod chores;
 mod compaction;
 mod failure;
 mod gaps;
+mod maintenance;
 mod options;
 mod salvage;
 mod snapshot;
@@ -20,40 +20,40 @@ use bytes::Bytes;
 use meridian_model::feature::{Feature, FeatureLevel};
 
 use crate::engine::{Engine, EngineError, EngineSnapshot, Family, KeyValue, Range, WriteSet};
-use chores::Chores;
+use maintenance::Maintainer;
 use store::Store;
 
 pub use options::RocksOptions;
 
 /// RocksDB with the journal in front of it.
 pub struct RocksEngine {
-    folder: PathBuf,
+    directory: PathBuf,
     store: Arc<Store>,
-    chores: Chores,
+    maintenance: Maintainer,
 }
 
-/// Becomes true once a database is closed. A process must not end before: RocksDB's threads outlive `main`
-/// otherwise, find its global locks destroyed, and abort.
+/// Signals that the database is closed. A process must wait for it before exiting; otherwise RocksDB's threads outlive
+/// `main`, find its global locks destroyed, and abort.
 pub struct Closed(Receiver<Infallible>);
 
 impl Closed {
-    /// Waits until the last holder of the engine let it go and RocksDB is closed. False if that took too long.
+    /// Waits until the engine is dropped and RocksDB is closed. Returns `false` on timeout.
     pub fn wait(&self, within: Duration) -> bool {
         matches!(self.0.recv_timeout(within), Err(RecvTimeoutError::Disconnected))
     }
 }
 
 impl RocksEngine {
-    /// Opens or creates the engine in `folder`.
+    /// Opens or creates the engine in `directory`.
     ///
-    /// Fails with [`EngineError::Corruption`] where something is damaged or gone that is more than a message.
-    pub fn open(folder: &Path, options: &RocksOptions) -> Result<Self, EngineError> {
-        let store = Arc::new(Store::open(folder, options)?);
-        let chores = Chores::begin(Arc::clone(&store))?;
-        Ok(Self { folder: folder.to_path_buf(), store, chores })
+    /// Fails with [`EngineError::Corruption`] if anything other than a message is damaged or missing.
+    pub fn open(directory: &Path, options: &RocksOptions) -> Result<Self, EngineError> {
+        let store = Arc::new(Store::open(directory, options)?);
+        let maintenance = Maintainer::begin(Arc::clone(&store))?;
+        Ok(Self { directory: directory.to_path_buf(), store, maintenance })
     }
 
-    /// What tells when this engine is gone. Only the first caller gets it.
+    /// Returns the signal that the database is closed. Only the first caller gets it.
     pub fn closed(&self) -> Option<Closed> {
         self.store.closed()
     }
@@ -61,9 +61,9 @@ impl RocksEngine {
 
 impl Drop for RocksEngine {
     fn drop(&mut self) {
-        self.chores.end();
+        self.maintenance.end();
         if let Err(error) = self.store.close() {
-            tracing::warn!(%error, "the journal was not closed cleanly; it is read again at the next start");
+            tracing::warn!(%error, "the journal was not closed cleanly; it will be replayed at the next start");
         }
     }
 }
@@ -80,7 +80,7 @@ impl Engine for RocksEngine {
 
     fn settle(&self) -> Result<(), EngineError> {
         self.store.settle()?;
-        self.chores.wake_if(self.store.has_chores());
+        self.maintenance.wake_if(self.store.needs_flush());
         Ok(())
     }
 
@@ -112,12 +112,12 @@ impl Engine for RocksEngine {
 
     fn reclaim(&self, family: Family, range: &Range) -> Result<(), EngineError> {
         self.store.reclaim(family, range);
-        self.chores.wake_if(family == Family::Log);
+        self.maintenance.wake_if(family == Family::Log);
         Ok(())
     }
 
-    fn keep_aside(&self, folder: &Path) -> Result<(), EngineError> {
-        self.store.keep_aside(&self.folder, folder)
+    fn keep_aside(&self, directory: &Path) -> Result<(), EngineError> {
+        self.store.keep_aside(&self.directory, directory)
     }
 
     fn raise_format(&self, level: FeatureLevel) -> Result<(), EngineError> {
@@ -128,7 +128,7 @@ impl Engine for RocksEngine {
     }
 
     fn disk_bytes(&self) -> u64 {
-        let files = ["db", "journal"].map(|part| std::fs::read_dir(self.folder.join(part)));
+        let files = ["db", "journal"].map(|part| std::fs::read_dir(self.directory.join(part)));
         let files = files.into_iter().flatten().flatten().flatten();
         files.filter_map(|entry| entry.metadata().ok()).map(|meta| meta.len()).sum()
     }

@@ -1,4 +1,4 @@
-//! What opening the engine makes of a directory that is new, incomplete or left by a crash.
+//! Opening the engine in a directory that is new, incomplete or left by a crash.
 
 use meridian_model::GroupId;
 
@@ -26,11 +26,11 @@ fn write(engine: &RocksEngine, key: &[u8]) {
 }
 
 fn kill(engine: RocksEngine) -> tempfile::TempDir {
-    std::iter::repeat_with(|| as_it_lies(&engine.folder)).flatten().next().expect("background work ends")
+    std::iter::repeat_with(|| as_it_lies(&engine.directory)).flatten().next().expect("background work ends")
 }
 
 const NEWEST: &str = "journal/0000000000000002.journal";
-const WITNESS: &str = "journal/witness";
+const MARKER_FILE: &str = "journal/witness";
 
 /// The row `old` is in the tables. The row `new` is only in the newest journal file.
 fn killed_in_second_run() -> tempfile::TempDir {
@@ -47,11 +47,11 @@ fn missing_or_truncated_files_are_corruption() {
     let cases: [(&[&str], &[&str]); 9] = [
         (&["journal"], &[]),
         (&[NEWEST], &[]),
-        (&[NEWEST, WITNESS], &[]),
-        (&[WITNESS], &[NEWEST]),
-        (&[NEWEST], &[WITNESS]),
+        (&[NEWEST, MARKER_FILE], &[]),
+        (&[MARKER_FILE], &[NEWEST]),
+        (&[NEWEST], &[MARKER_FILE]),
         (&[], &[NEWEST]),
-        (&[], &[NEWEST, WITNESS]),
+        (&[], &[NEWEST, MARKER_FILE]),
         (&["db/CURRENT"], &[]),
         (&["db", "journal/0000000000000001.journal", NEWEST], &[]),
     ];
@@ -82,8 +82,8 @@ fn engine_that_never_synced_opens_with_syncing_switched_on() {
     assert!(open(directory.path()).expect("opens").get(Family::Meta, b"row").expect("reads").is_some());
 }
 
-/// Writes entries of these terms and indexes, purges through index 1, and drops the row of entry 2 as well. Returns the term
-/// that entry 2 has after a restart.
+/// Writes entries of these terms and indexes, purges through index 1, and drops the row of entry 2 as well. Returns the
+/// term that entry 2 has after a restart.
 fn term_of_dropped_entry(entries: &[(u64, u64)]) -> Option<u64> {
     let (directory, group) = (tempfile::tempdir().expect("a directory"), GroupId(4));
     let engine = open(directory.path()).expect("opens");
@@ -92,7 +92,7 @@ fn term_of_dropped_entry(entries: &[(u64, u64)]) -> Option<u64> {
         let head = entry::header(*term, *index, entry::EntryKind::Command, &body);
         set.put(Family::Log, log::encode(group, *index), [&head[..], &body].concat());
     }
-    set.put(Family::Meta, meta::encode(group, meta::Fact::Purged), meta::encode_position(1, 1));
+    set.put(Family::Meta, meta::encode(group, meta::MetaKey::Purged), meta::encode_position(1, 1));
     set.delete_range(Family::Log, log::range(group, 0, 3));
     engine.write(&[set], true).expect("writes");
     drop(engine);

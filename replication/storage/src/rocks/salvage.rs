@@ -8,14 +8,14 @@ use meridian_model::GroupId;
 
 use super::store::Store;
 use crate::engine::{EngineError, Family, WriteSet};
-use crate::journal::Contents;
+use crate::journal::FileValues;
 use crate::keys::{entry, log, meta};
 
-/// Restores the entry before `first`, the key of the first row of a log, if the purge point says that it belongs to the log
-/// and a journal file still has it. Returns its key then.
+/// Restores the entry before `first`, the key of the first row of a log, if the purge point says that it belongs to the
+/// log and a journal file still has it. Returns its key then.
 pub(super) fn entry_before(store: &Store, first: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
     let Ok((group, first_index)) = log::decode(first) else { return Ok(None) };
-    let purged = store.get(Family::Meta, &meta::encode(group, meta::Fact::Purged))?;
+    let purged = store.get(Family::Meta, &meta::encode(group, meta::MetaKey::Purged))?;
     let purged = purged.and_then(|position| meta::decode_position(&position).ok());
     let Some((_, purged_index)) = purged.filter(|(_, index)| first_index.checked_sub(2) == Some(*index))
     else {
@@ -38,10 +38,10 @@ fn find(store: &Store, group: GroupId, term: u64, index: u64) -> Option<Bytes> {
     let (key, files) = (log::encode(group, index), store.files());
     let (view, ()) = files.view(|| ());
     let candidates = store.files_spanning(&key).into_iter();
-    let values = candidates.filter_map(|file| Contents::of(files, &view, file).ok()).flatten().flatten();
+    let values = candidates.filter_map(|file| FileValues::of(files, &view, file).ok()).flatten().flatten();
     values
         .filter(|(found, _)| found[..] == key[..])
-        .filter_map(|(_, place)| files.read(&view, &place).ok())
+        .filter_map(|(_, location)| files.read(&view, &location).ok())
         .find(|value| {
             entry::decode(value.clone()).is_ok_and(|found| (found.term, found.index) == (term, index))
         })

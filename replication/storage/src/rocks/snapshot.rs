@@ -1,30 +1,40 @@
-//! A frozen view of RocksDB and the journal that keeps both alive.
+//! A point-in-time snapshot of RocksDB and the journal.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rocksdb::{ReadOptions, Snapshot};
+use self_cell::self_cell;
 
 use super::failure::engine_error;
 use super::store::{Store, bounded, handle, start};
 use crate::engine::{EngineError, EngineSnapshot, Family, KeyValue, Range};
 use crate::journal::View;
 
-/// A snapshot and the store it belongs to. Field order matters: the snapshot is released first.
-pub(super) struct RocksSnapshot {
-    snapshot: Snapshot<'static>,
+/// A RocksDB snapshot and the journal files that its rows can point to.
+struct Pinned<'a> {
+    snapshot: Snapshot<'a>,
     view: View,
-    store: Arc<Store>,
 }
 
+self_cell!(
+    struct PinnedStore {
+        owner: Arc<Store>,
+        #[covariant]
+        dependent: Pinned,
+    }
+);
+
+/// A snapshot that keeps its store open.
+pub(super) struct RocksSnapshot(PinnedStore);
+
 impl RocksSnapshot {
-    #[allow(unsafe_code)]
     pub(super) fn of(store: &Arc<Store>) -> Self {
-        let (view, snapshot) = store.files().view(|| store.db.snapshot());
-        // SAFETY: the snapshot borrows `store.db`. The Arc beside it keeps that database alive and at its
-        // place on the heap for as long as the snapshot lives, and fields are dropped in declaration order.
-        let snapshot = unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
-        Self { snapshot, view, store: Arc::clone(store) }
+        Self(PinnedStore::new(Arc::clone(store), |store| {
+            let db = &store.db;
+            let (view, snapshot) = store.files().view(move || db.snapshot());
+            Pinned { snapshot, view }
+        }))
     }
 }
 
@@ -36,14 +46,16 @@ impl EngineSnapshot for RocksSnapshot {
         rows: usize,
         bytes: usize,
     ) -> Result<Vec<KeyValue>, EngineError> {
-        let handle = handle(&self.store.db, family.name())?;
-        let items = self.snapshot.iterator_cf_opt(handle, bounded(range), start(range));
-        self.store.collect(family, &self.view, items, rows, bytes)
+        let (store, pinned) = (self.0.borrow_owner(), self.0.borrow_dependent());
+        let handle = handle(&store.db, family.name())?;
+        let items = pinned.snapshot.iterator_cf_opt(handle, bounded(range), start(range));
+        store.collect(family, &pinned.view, items, rows, bytes)
     }
 
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let handle = handle(&self.store.db, family.name())?;
-        let row = self.snapshot.get_cf_opt(handle, key, ReadOptions::default()).map_err(engine_error)?;
-        row.map(|row| self.store.value(family, key, &self.view, row)).transpose()
+        let (store, pinned) = (self.0.borrow_owner(), self.0.borrow_dependent());
+        let handle = handle(&store.db, family.name())?;
+        let row = pinned.snapshot.get_cf_opt(handle, key, ReadOptions::default()).map_err(engine_error)?;
+        row.map(|row| store.value(family, key, &pinned.view, row)).transpose()
     }
 }

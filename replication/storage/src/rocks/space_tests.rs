@@ -1,4 +1,4 @@
-//! Space comes back under mixed retention, and nothing is written again where nothing was deleted.
+//! Space is reclaimed under mixed retention, and nothing is rewritten unless something was deleted.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -11,7 +11,7 @@ use meridian_model::GroupId;
 
 use super::*;
 use crate::engine::{Value, Write};
-use crate::journal::Contents;
+use crate::journal::FileValues;
 use crate::keys::{entry, log};
 
 const MIB: u64 = 1024 * 1024;
@@ -19,9 +19,9 @@ const GROUPS: u64 = 16;
 const ENTRY_BYTES: usize = 64 * 1024;
 
 /// An engine whose files are a sixteenth of the usual size, so that little data shows what much would.
-fn small(folder: &Path) -> RocksEngine {
+fn small(directory: &Path) -> RocksEngine {
     let options = RocksOptions { memtable_bytes: 12 * MIB as usize, ..RocksOptions::default() };
-    RocksEngine::open(folder, &options).expect("opens")
+    RocksEngine::open(directory, &options).expect("opens")
 }
 
 fn message(group: u64, index: u64) -> WriteSet {
@@ -51,14 +51,14 @@ fn trim(engine: &RocksEngine, group: u64, index: u64) {
     engine.reclaim(Family::Log, &gone).expect("reclaims");
 }
 
-fn journal_files(folder: &Path) -> BTreeSet<String> {
-    let names = std::fs::read_dir(folder.join("journal")).expect("the folder").flatten();
+fn journal_files(directory: &Path) -> BTreeSet<String> {
+    let names = std::fs::read_dir(directory.join("journal")).expect("the directory").flatten();
     names.filter_map(|file| file.file_name().into_string().ok()).filter(|n| n.ends_with(".journal")).collect()
 }
 
 /// Lets everything be done that is done behind the writer's back.
 fn rest(engine: &RocksEngine) {
-    chores::work(&engine.store, &AtomicBool::new(false)).expect("does its chores");
+    maintenance::work(&engine.store, &AtomicBool::new(false)).expect("runs maintenance");
     while engine.store.files().surplus() > 0 {
         engine.store.files().free_spare();
     }
@@ -76,8 +76,8 @@ fn keeps(group: u64) -> u64 {
 #[test]
 fn mixed_retention_gives_its_space_back() {
     const ENTRIES: u64 = 640;
-    let folder = tempfile::tempdir().expect("a folder");
-    let engine = small(folder.path());
+    let directory = tempfile::tempdir().expect("a directory");
+    let engine = small(directory.path());
     let mut worst: f64 = 0.0;
     for index in 0..ENTRIES {
         (0..GROUPS).for_each(|group| append(&engine, group, index));
@@ -101,18 +101,18 @@ fn mixed_retention_gives_its_space_back() {
 }
 
 #[test]
-fn what_was_not_deleted_is_not_written_again() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let engine = small(folder.path());
+fn live_files_are_not_rewritten() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let engine = small(directory.path());
     let mut before = BTreeSet::new();
     for index in 0..160 {
         (0..GROUPS).for_each(|group| append(&engine, group, index));
         if index == 60 {
-            before = journal_files(folder.path());
+            before = journal_files(directory.path());
         }
     }
     rest(&engine);
-    let after = journal_files(folder.path());
+    let after = journal_files(directory.path());
     assert!(before.len() > 4 && after.len() > before.len() * 2, "{} and {}", before.len(), after.len());
     assert!(before.is_subset(&after), "files of living messages went");
     let written = 160 * GROUPS * ENTRY_BYTES as u64;
@@ -123,8 +123,8 @@ fn what_was_not_deleted_is_not_written_again() {
 /// LOG-1: the first entry that a purge keeps is the last key of a table file below level 0.
 #[test]
 fn reclaim_keeps_the_row_at_the_end_of_its_range() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let engine = small(folder.path());
+    let directory = tempfile::tempdir().expect("a directory");
+    let engine = small(directory.path());
     (0..10).for_each(|index| append(&engine, 1, index));
     engine.store.flush().expect("flushes");
     let family = engine.store.family(Family::Log).expect("exists");
@@ -137,8 +137,8 @@ fn reclaim_keeps_the_row_at_the_end_of_its_range() {
 const SHORT_ENTRIES: u64 = 1000;
 
 /// An engine whose tables hold entries too short for the journal, and as many rows of an index, all groups in one file.
-fn with_short_entries(folder: &Path) -> RocksEngine {
-    let engine = small(folder);
+fn with_short_entries(directory: &Path) -> RocksEngine {
+    let engine = small(directory);
     for index in 0..SHORT_ENTRIES {
         let mut set = WriteSet::default();
         for group in 0..GROUPS {
@@ -172,13 +172,13 @@ fn table_bytes(engine: &RocksEngine) -> usize {
 fn deleted_rows_give_their_space_back_though_nothing_more_is_written() {
     // The first and the last group go whole, and so do some between them.
     let first_of = |group: u64| if group.is_multiple_of(3) { SHORT_ENTRIES } else { SHORT_ENTRIES / 10 * 9 };
-    let folder = tempfile::tempdir().expect("a folder");
-    let engine = with_short_entries(folder.path());
+    let directory = tempfile::tempdir().expect("a directory");
+    let engine = with_short_entries(directory.path());
     let before = table_bytes(&engine);
     (0..GROUPS).for_each(|group| trim_with_index(&engine, group, first_of(group)));
     drop(engine);
 
-    let engine = small(folder.path());
+    let engine = small(directory.path());
     let came_back = (0..600).any(|_| {
         std::thread::sleep(Duration::from_millis(100));
         table_bytes(&engine) < before / 8
@@ -187,7 +187,7 @@ fn deleted_rows_give_their_space_back_though_nothing_more_is_written() {
     assert!(came_back, "deleted rows are still there");
     drop(engine);
 
-    let engine = small(folder.path());
+    let engine = small(directory.path());
     for group in 0..GROUPS {
         assert!(indexes(&engine, group).into_iter().eq(first_of(group)..SHORT_ENTRIES), "group {group}");
         let rows = engine.scan(Family::Index, &log::all(GroupId(group)), usize::MAX, usize::MAX);
@@ -197,12 +197,12 @@ fn deleted_rows_give_their_space_back_though_nothing_more_is_written() {
 
 #[test]
 fn tables_are_not_written_again_for_a_few_deleted_rows() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let engine = with_short_entries(folder.path());
+    let directory = tempfile::tempdir().expect("a directory");
+    let engine = with_short_entries(directory.path());
     let before = table_bytes(&engine);
     let after_deleting = |groups| {
         (0..groups).for_each(|group| trim_with_index(&engine, group, SHORT_ENTRIES));
-        chores::close_gaps(&engine.store, &AtomicBool::new(false)).expect("looks");
+        maintenance::close_gaps(&engine.store, &AtomicBool::new(false)).expect("looks");
         table_bytes(&engine)
     };
     assert!(after_deleting(GROUPS / 4) >= before);
@@ -213,7 +213,7 @@ fn tables_are_not_written_again_for_a_few_deleted_rows() {
 const MORE_THAN_A_FILE: u64 = 130;
 
 fn give_first_file_back(engine: &RocksEngine) {
-    chores::empty(&engine.store, 1, &AtomicBool::new(false)).expect("empties");
+    maintenance::empty(&engine.store, 1, &AtomicBool::new(false)).expect("empties");
     engine.settle().expect("settles");
     rest(engine);
     assert!(!engine.store.files().numbers().contains(&1), "the file is still there");
@@ -221,9 +221,9 @@ fn give_first_file_back(engine: &RocksEngine) {
 
 /// LOG-1 on one node: the writer may complete a file before the syncer has given its last write to the tables.
 #[test]
-fn what_is_not_in_the_tables_yet_is_no_garbage() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let engine = small(folder.path());
+fn unapplied_values_are_not_garbage() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let engine = small(directory.path());
     (0..MORE_THAN_A_FILE).for_each(|index| engine.begin(&[message(1, index)], true).expect("begins"));
     give_first_file_back(&engine);
     assert!(indexes(&engine, 1).into_iter().eq(0..MORE_THAN_A_FILE));
@@ -231,22 +231,22 @@ fn what_is_not_in_the_tables_yet_is_no_garbage() {
 
 /// LOG-1 on one node: readers need no heads of records, so a bit that flips in one costs no message.
 #[test]
-fn what_lies_behind_a_damaged_head_is_no_garbage() {
+fn values_after_a_damaged_header_are_not_garbage() {
     for halves in 0..=2 {
-        let folder = tempfile::tempdir().expect("a folder");
-        let engine = small(folder.path());
+        let directory = tempfile::tempdir().expect("a directory");
+        let engine = small(directory.path());
         (0..MORE_THAN_A_FILE).for_each(|nth| append(&engine, nth % 2, nth / 2));
         let files = engine.store.files();
-        let mut contents = Contents::of(files, &files.view(|| ()).0, 1).expect("opens");
-        let places: Vec<_> = contents.by_ref().flatten().map(|(_, place)| place).collect();
+        let mut contents = FileValues::of(files, &files.view(|| ()).0, 1).expect("opens");
+        let places: Vec<_> = contents.by_ref().flatten().map(|(_, location)| location).collect();
         assert!(contents.reached_end(engine.store.file_bytes), "of a sound file the tables are not asked");
         drop(contents);
 
         // The first record, one in the middle, the last: its head ends where its value begins.
         let at = places[(places.len() - 1) * halves / 2].at - 1;
-        let name = journal_files(folder.path()).pop_first().expect("a file");
+        let name = journal_files(directory.path()).pop_first().expect("a file");
         let file =
-            std::fs::File::options().read(true).write(true).open(folder.path().join("journal").join(name));
+            std::fs::File::options().read(true).write(true).open(directory.path().join("journal").join(name));
         let (file, mut byte) = (file.expect("opens"), [0]);
         file.read_exact_at(&mut byte, at).expect("reads");
         file.write_all_at(&[byte[0] ^ 1], at).expect("writes");

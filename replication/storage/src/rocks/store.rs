@@ -1,8 +1,8 @@
-//! The journal and the tables, as one store of rows.
+//! Combines the journal and RocksDB into one key-value store.
 //!
-//! Every write goes to the journal and is then applied to RocksDB, which keeps it in memory and has no write-ahead log of
-//! its own. The tables are put on disk together (`atomic_flush`), so after a crash they are as they were behind some
-//! record of the journal, and say behind which one.
+//! Every write goes to the journal and is then applied to RocksDB, whose own write-ahead log is disabled. All column
+//! families are flushed together (`atomic_flush`), so after a crash RocksDB reflects the journal up to some record, and
+//! stores which one.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -20,77 +20,79 @@ use super::{Closed, RocksOptions, aside, compaction, salvage};
 use crate::directory;
 use crate::engine::{EngineError, Family, KeyValue, Range, Value, Write, WriteSet};
 use crate::journal::{
-    Draft, ELSEWHERE, Files, Journal, JournalOptions, KEY_BYTES, Living, Place, Position, Salt, Salting,
-    Syncing, View, Witness,
+    ELSEWHERE, FileUsage, Files, Journal, JournalOptions, KEY_BYTES, Position, RecordBuilder, Salt, Salting,
+    SyncMarker, SyncState, ValueLocation, View,
 };
 use crate::keys::log;
 
-/// Shorter values lie in the tables.
+/// Shorter values are stored inline in RocksDB.
 const JOURNAL_VALUE_BYTES_MIN: usize = 512;
-/// The family of what the store remembers of the journal: its position, and a summary of each complete file.
+/// The column family for the journal's metadata: its position, and a summary of each completed file.
 pub(super) const OWN: &str = "journal";
 const POSITION: &[u8] = b"at";
 /// Present from data directory format 3 on. Keys of 8 bytes are those of summaries.
 const SALTING: &[u8] = b"salt";
 
-/// A message that is written again because its file is to go.
-pub(super) struct Moving {
+/// A message to rewrite so that its journal file can be removed.
+pub(super) struct Relocation {
     pub(super) key: [u8; 16],
-    pub(super) place: Place,
+    pub(super) location: ValueLocation,
 }
 
-/// A write that is in the journal, and not yet in the tables.
+/// A write that is in the journal but not yet applied to RocksDB.
 struct Unsettled {
     record: u64,
     rows: WriteBatch,
     bytes: usize,
-    /// Whether it must be on disk before anybody sees it.
+    /// Whether it must be synced before it becomes visible.
     sync: bool,
 }
 
 pub(super) struct Store {
     pub(super) db: DB,
     journal: Mutex<Journal>,
-    syncing: Arc<Syncing>,
+    syncing: Arc<SyncState>,
     unsettled: Mutex<Vec<Unsettled>>,
     /// Held while writes are settled. A failure is final.
     settling: Mutex<Result<(), EngineError>>,
-    /// The last record that is in the tables.
+    /// The last record that was applied to RocksDB.
     settled: AtomicU64,
     files: Arc<Files>,
-    living: Arc<Mutex<Living>>,
-    /// Files that went or were emptied, until the tables know.
+    usage: Arc<Mutex<FileUsage>>,
+    /// Files that were removed (`None`) or emptied, and whose summaries are not yet updated in RocksDB.
     changed: Mutex<Vec<(u64, Option<Vec<u8>>)>>,
-    /// Through which record the tables are on disk, and about how much of the journal came since.
+    /// The last record whose rows RocksDB has flushed.
     persisted: AtomicU64,
     unpersisted_bytes: AtomicU64,
     pub(super) file_bytes: u64,
-    /// Fields drop in order: this one tells whoever waits that the database above is closed.
+    /// Fields drop in order, so dropping this one signals that `db` is closed.
     open: (Sender<Infallible>, Mutex<Option<Closed>>),
 }
 
 impl Store {
-    pub(super) fn open(folder: &Path, options: &RocksOptions) -> Result<Store, EngineError> {
-        directory::create(folder).map_err(|error| EngineError::Io(error.to_string()))?;
+    pub(super) fn open(directory: &Path, options: &RocksOptions) -> Result<Store, EngineError> {
+        directory::create(directory)
+            .map_err(|error| EngineError::Io(format!("{}: {error}", directory.display())))?;
         compaction::start_thread();
-        require_current(&folder.join("db"))?;
-        let db = DB::open_cf_descriptors(&options.database(), folder.join("db"), options.families());
+        require_current(&directory.join("db"))?;
+        let db = DB::open_cf_descriptors(&options.database(), directory.join("db"), options.families());
         let db = db.map_err(engine_error).map_err(whole)?;
-        let earlier = earlier_witness(&db, folder)?;
+        let earlier = check_format_1_marker(&db, directory)?;
         let own = handle(&db, OWN)?;
         let stored = match db.get_cf(own, POSITION).map_err(engine_error)? {
-            Some(row) => Position::decode(&row).ok_or_else(|| malformed("the position in the journal"))?,
+            Some(row) => Position::decode(&row).ok_or_else(|| malformed("the stored journal position"))?,
             None => Position::default(),
         };
         let apply = |rows: &[u8]| db.write_without_wal(WriteBatch::from_data(rows)).map_err(engine_error);
         let salting = db.get_cf(own, SALTING).map_err(engine_error)?;
         let salting = salting.map(|row| Salting::decode(&row).ok_or_else(|| malformed("the journal's salt")));
         let journal = JournalOptions { salting: salting.transpose()?, ..options.journal() };
-        let journal = Journal::open(&folder.join("journal"), journal, stored, summaries(&db, own)?, apply)?;
+        let journal =
+            Journal::open(&directory.join("journal"), journal, stored, summaries(&db, own)?, apply)?;
         let (open, closed) = std::sync::mpsc::channel();
         let store = Store {
             files: Arc::clone(journal.files()),
-            living: Arc::clone(journal.living()),
+            usage: Arc::clone(journal.usage()),
             syncing: Arc::clone(journal.syncing()),
             unsettled: Mutex::default(),
             settling: Mutex::new(Ok(())),
@@ -105,20 +107,20 @@ impl Store {
         };
         store.catch_up()?;
         if earlier {
-            std::fs::remove_file(folder.join("witness"))
+            std::fs::remove_file(directory.join("witness"))
                 .map_err(|error| EngineError::Io(error.to_string()))?;
         }
         Ok(store)
     }
 
-    /// Puts everything that was read again on disk, and finds out what of it is alive.
+    /// Flushes the replayed rows, and determines which journal values are still live.
     fn catch_up(&self) -> Result<(), EngineError> {
         let mut rows = WriteBatch::new();
         self.remember(&mut rows, &mut self.journal.lock(), 0)?;
         self.db.write_without_wal(rows).map_err(engine_error)?;
         self.flush()?;
         let log = self.family(Family::Log)?;
-        let groups = self.living.lock().groups();
+        let groups = self.usage.lock().groups();
         for group in groups {
             let Range { from, to } = log::all(GroupId(group));
             let mut rows =
@@ -127,7 +129,7 @@ impl Store {
             rows.status().map_err(engine_error)?;
             let first = rows.key().map_or(to, <[u8]>::to_vec);
             let first = salvage::entry_before(self, &first)?.unwrap_or(first);
-            self.living.lock().delete(&Range { from, to: first });
+            self.usage.lock().delete(&Range { from, to: first });
         }
         Ok(())
     }
@@ -176,12 +178,13 @@ impl Store {
     }
 
     pub(super) fn follow_up(&self) -> Result<(), EngineError> {
-        self.syncing.bear_witness()
+        self.syncing.update_marker()
     }
 
     /// Switches the journal to salted records, for good. Writes wait for one flush of the tables.
     pub(super) fn start_salting(&self) -> Result<(), EngineError> {
-        let salt = Salt::random().map_err(|error| EngineError::Io(format!("no random salt: {error}")))?;
+        let salt = Salt::random()
+            .map_err(|error| EngineError::Io(format!("cannot generate a journal salt: {error}")))?;
         self.journal.lock().start_salting(salt, |salting| {
             let mut rows = WriteBatch::new();
             rows.put_cf(handle(&self.db, OWN)?, SALTING, salting.encode());
@@ -209,7 +212,7 @@ impl Store {
     fn fill<'a>(
         &self,
         rows: &mut WriteBatch,
-        draft: &mut Draft<'a>,
+        draft: &mut RecordBuilder<'a>,
         write: &'a Write,
     ) -> Result<(), EngineError> {
         if let Some((key, value)) = stays(write) {
@@ -231,7 +234,7 @@ impl Store {
         Ok(())
     }
 
-    /// Lets the tables know where the journal is, and what became of its files.
+    /// Adds the journal position and the changed file summaries to `rows`.
     fn remember(&self, rows: &mut WriteBatch, journal: &mut Journal, ahead: u64) -> Result<(), EngineError> {
         let own = handle(&self.db, OWN)?;
         rows.put_cf(own, POSITION, journal.position(ahead).encode());
@@ -297,7 +300,7 @@ impl Store {
         Ok(found)
     }
 
-    /// What a row stands for.
+    /// Resolves a row to its value, reading the journal if the row holds a location.
     pub(super) fn value(
         &self,
         family: Family,
@@ -308,44 +311,46 @@ impl Store {
         if family != Family::Log || key.len() != KEY_BYTES || row.first() != Some(&ELSEWHERE) {
             return Ok(Bytes::from(row));
         }
-        let place = Place::decode(&row).ok_or_else(|| malformed("the place of a message"))?;
-        self.files.read(view, &place)
+        let location =
+            ValueLocation::decode(&row).ok_or_else(|| malformed("the journal location of a message"))?;
+        self.files.read(view, &location)
     }
 }
 
-/// Giving space back.
+/// Reclaiming space.
 impl Store {
-    /// Lets the journal files go that hold only values of `range`. Table rows are left to compaction (`gaps.rs`).
+    /// Marks the journal values of `range` as dead, so that their files can be removed. RocksDB rows are left to
+    /// compaction (`gaps.rs`).
     ///
     /// RocksDB's `DeleteFilesInRange` is no shortcut for that: it includes the end of its range, ignores snapshots, and
     /// may drop the range tombstone that hides rows in a lower level.
     pub(super) fn reclaim(&self, family: Family, range: &Range) {
         if family == Family::Log && !range.is_empty() {
-            self.living.lock().delete(range);
+            self.usage.lock().delete(range);
         }
     }
 
-    /// Whether so much is in the journal alone that the tables should go to disk.
-    pub(super) fn has_chores(&self) -> bool {
+    /// Whether a file's worth of writes is only in the journal.
+    pub(super) fn needs_flush(&self) -> bool {
         self.unpersisted_bytes.load(Ordering::Relaxed) >= self.file_bytes
     }
 
-    /// Puts the tables on disk if it is time, or if a file waits for nothing else.
+    /// Flushes if enough was written, or if only a flush keeps a dead file from being removed.
     pub(super) fn persist(&self) -> Result<(), EngineError> {
         let waits = || {
             let persisted = self.persisted.load(Ordering::Relaxed);
-            let living = self.living.lock();
-            living.dead(u64::MAX).len() > living.dead(persisted).len()
+            let usage = self.usage.lock();
+            usage.dead(u64::MAX).len() > usage.dead(persisted).len()
         };
-        if self.has_chores() || waits() { self.flush() } else { Ok(()) }
+        if self.needs_flush() || waits() { self.flush() } else { Ok(()) }
     }
 
-    /// What is in the journal alone.
+    /// The approximate bytes written since the last flush.
     pub(super) fn unpersisted_bytes(&self) -> u64 {
         self.unpersisted_bytes.load(Ordering::Relaxed)
     }
 
-    /// Puts the tables on disk.
+    /// Flushes all column families.
     pub(super) fn flush(&self) -> Result<(), EngineError> {
         let last = self.settled.load(Ordering::Acquire);
         self.unpersisted_bytes.store(0, Ordering::Relaxed);
@@ -357,61 +362,61 @@ impl Store {
         Ok(())
     }
 
-    /// Removes files that hold nothing alive and nothing that is not in the tables on disk.
+    /// Removes the files that have no live values and whose rows are all flushed.
     pub(super) fn remove_dead(&self) {
-        // The writer needs `living` as well, so it is not held while files go.
-        let dead = self.living.lock().dead(self.persisted.load(Ordering::Relaxed));
+        // The writer also needs `usage`, so the lock is not held while files are removed.
+        let dead = self.usage.lock().dead(self.persisted.load(Ordering::Relaxed));
         for file in dead {
-            self.living.lock().forget(file);
+            self.usage.lock().forget(file);
             self.files.remove(file);
             self.changed.lock().push((file, None));
         }
     }
 
-    /// A file whose living messages should make room, if there is much garbage.
+    /// The file whose live messages should be relocated next, if there is enough garbage.
     pub(super) fn crowded(&self) -> Option<u64> {
-        self.living.lock().worst(self.file_bytes)
+        self.usage.lock().worst(self.file_bytes)
     }
 
     /// The journal files that may hold a value of this key.
     pub(super) fn files_spanning(&self, key: &[u8]) -> Vec<u64> {
-        self.living.lock().spanning(key)
+        self.usage.lock().spanning(key)
     }
 
-    /// Whether the row of a key still speaks of this place.
-    pub(super) fn speaks_of(&self, key: &[u8], place: &Place) -> Result<bool, EngineError> {
+    /// Whether the row of `key` still points to `location`.
+    pub(super) fn points_to(&self, key: &[u8], location: &ValueLocation) -> Result<bool, EngineError> {
         let row = self.db.get_pinned_cf(self.family(Family::Log)?, key).map_err(engine_error)?;
-        Ok(row.is_some_and(|row| *row == place.encode()))
+        Ok(row.is_some_and(|row| *row == location.encode()))
     }
 
-    /// The messages that lie in a file, as the tables say. Slow where old ones were moved beside new ones of their group:
-    /// every row between them is read.
+    /// The messages in a file, according to RocksDB. Slow if old messages were relocated next to new ones of their
+    /// group, because every row between them is read.
     pub(super) fn lying_in(
         &self,
         file: u64,
-    ) -> Result<impl Iterator<Item = Result<Moving, EngineError>>, EngineError> {
+    ) -> Result<impl Iterator<Item = Result<Relocation, EngineError>>, EngineError> {
         let log = self.family(Family::Log)?;
-        let ranges = self.living.lock().ranges(file).into_iter();
+        let ranges = self.usage.lock().ranges(file).into_iter();
         let rows = ranges.flat_map(move |range| self.db.iterator_cf_opt(log, bounded(&range), start(&range)));
         let lying = move |(key, row): (Box<[u8]>, Box<[u8]>)| {
-            let place = Place::decode(&row).filter(|place| place.file == file)?;
-            Some(Moving { key: (*key).try_into().ok()?, place })
+            let location = ValueLocation::decode(&row).filter(|location| location.file == file)?;
+            Some(Relocation { key: (*key).try_into().ok()?, location })
         };
         Ok(rows.filter_map(move |row| row.map(lying).map_err(engine_error).transpose()))
     }
 
-    /// Writes messages to the end of the journal that lie elsewhere in it.
-    pub(super) fn write_again(&self, view: &View, moving: &[Moving]) -> Result<(), EngineError> {
+    /// Rewrites messages at the end of the journal.
+    pub(super) fn write_again(&self, view: &View, moving: &[Relocation]) -> Result<(), EngineError> {
         let mut values = Vec::with_capacity(moving.len());
         for one in moving {
-            values.push(self.files.read(view, &one.place)?);
+            values.push(self.files.read(view, &one.location)?);
         }
         let mut journal = self.journal.lock();
         self.settle()?;
         let mut set = WriteSet::default();
         for (one, value) in moving.iter().zip(values) {
-            // It may have been deleted since, or another entry may be there now.
-            if self.speaks_of(&one.key, &one.place)? {
+            // The entry may have been deleted or replaced in the meantime.
+            if self.points_to(&one.key, &one.location)? {
                 set.put(Family::Log, one.key.to_vec(), value.into());
             }
         }
@@ -420,7 +425,7 @@ impl Store {
         }
         self.write_to(&mut journal, &[set], true)?;
         self.settle()?;
-        self.syncing.bear_witness()
+        self.syncing.update_marker()
     }
 
     /// Completes the current journal file, however short it is.
@@ -429,29 +434,30 @@ impl Store {
         self.journal.lock().next_file()
     }
 
-    /// Everything that was alive in this file lies elsewhere now.
+    /// Records that all live values of a file were relocated.
     pub(super) fn emptied(&self, file: u64) {
-        self.living.lock().moved(file);
+        self.usage.lock().moved(file);
         self.changed.lock().push((file, Some(Vec::new())));
     }
 
-    /// Something in this file can't be read.
+    /// Excludes a partly unreadable file from relocation.
     pub(super) fn stuck(&self, file: u64) {
-        self.living.lock().stuck(file);
+        self.usage.lock().stuck(file);
     }
 
     pub(super) fn keep_aside(&self, from: &Path, to: &Path) -> Result<(), EngineError> {
-        directory::create(to).map_err(|error| EngineError::Io(error.to_string()))?;
+        directory::create(to).map_err(|error| EngineError::Io(format!("{}: {error}", to.display())))?;
         aside::keep_tables(&self.db, &from.join("db"), &to.join("db"))?;
-        // After the tables, which may be behind the journal but never ahead of it. Complete files can be shared.
+        // Save the journal last, because RocksDB may lag behind it but must never be ahead. Completed files can be
+        // linked.
         self.journal.lock().keep_aside(&to.join("journal"))
     }
 }
 
-/// The value of a write that stays in the journal, with its key.
+/// The key and value of a write whose value is stored only in the journal.
 fn stays(write: &Write) -> Option<([u8; 16], &Value)> {
     let Write::Put(Family::Log, key, value) = write else { return None };
-    // What begins as the place of a value does must be one.
+    // A value that begins like an encoded location cannot be stored inline.
     let marked = value.parts().iter().flat_map(|part| part.first()).next() == Some(&ELSEWHERE);
     let key = key.as_slice().try_into().ok()?;
     (marked || value.len() >= JOURNAL_VALUE_BYTES_MIN).then_some((key, value))
@@ -496,13 +502,14 @@ fn require_current(db: &Path) -> Result<(), EngineError> {
     }
 }
 
-/// Folders of format 1 have a write-ahead log of RocksDB, and a witness of it. Whether this is one.
-fn earlier_witness(db: &DB, folder: &Path) -> Result<bool, EngineError> {
-    let path = folder.join("witness");
+/// Whether this is a data directory of format 1, which has a RocksDB write-ahead log and a sync marker for it. Fails if
+/// that log has lost synced writes.
+fn check_format_1_marker(db: &DB, directory: &Path) -> Result<bool, EngineError> {
+    let path = directory.join("witness");
     if !path.exists() {
         return Ok(false);
     }
-    let (recovered, synced) = (db.latest_sequence_number(), Witness::open(&path)?.synced());
+    let (recovered, synced) = (db.latest_sequence_number(), SyncMarker::open(&path)?.synced());
     match recovered < synced {
         true => Err(EngineError::Corruption(format!(
             "the write-ahead log was recovered to write {recovered}, but write {synced} had been synced"

@@ -1,4 +1,4 @@
-//! The one writer: what groups queue while the disk works becomes one synced write, in order.
+//! The writer batches what groups queue during one write into the next synced write, in order.
 
 mod syncer;
 
@@ -19,7 +19,7 @@ fn row(group: u64) -> WriteSet {
 
 /// LOG-1 at a bearable price: a sync serves every group that waits for one.
 #[tokio::test]
-async fn what_all_groups_queue_while_the_disk_works_is_one_synced_write() {
+async fn writes_queued_during_a_sync_share_the_next_one() {
     let engine = Arc::new(MemoryEngine::default());
     let (writer, handle) = Writer::new(Arc::clone(&engine) as Arc<dyn Engine>);
     tokio::spawn(writer.with_latency(Duration::from_millis(5)).run());
@@ -54,7 +54,7 @@ async fn what_all_groups_queue_while_the_disk_works_is_one_synced_write() {
 
 /// Durable with the next sync, and no sync of its own.
 #[tokio::test]
-async fn an_ordered_write_waits_for_somebody_elses_sync() {
+async fn ordered_write_becomes_durable_with_a_later_sync() {
     let engine = Arc::new(MemoryEngine::default());
     let (writer, handle) = Writer::new(Arc::clone(&engine) as Arc<dyn Engine>);
     tokio::spawn(writer.run());
@@ -104,9 +104,10 @@ async fn rows_that_are_held_back_are_merged_and_join_a_later_write() {
     assert_eq!((engine.counts(), stored(&engine, 1, "last")), ((12, 11), Some(11)), "and if none is");
 }
 
-/// The writer sleeps while little is to be held back. That is no disk that hangs, and much of it wakes the writer at once.
+/// The writer sleeps while little is to be held back. That is no disk that hangs, and much of it wakes the writer at
+/// once.
 #[tokio::test(start_paused = true)]
-async fn what_waits_for_a_writer_asleep_is_little_and_no_stall() {
+async fn backlog_of_a_sleeping_writer_is_small_and_no_stall() {
     let engine = Arc::new(MemoryEngine::default());
     let (writer, handle) = Writer::new(Arc::clone(&engine) as Arc<dyn Engine>);
     tokio::spawn(writer.run());
@@ -133,7 +134,7 @@ async fn what_waits_for_a_writer_asleep_is_little_and_no_stall() {
 
 /// Whoever needs what is held back gets it: one group's by asking, everybody's behind any write that may speak of it.
 #[tokio::test(start_paused = true)]
-async fn what_is_held_back_goes_first_where_somebody_needs_it() {
+async fn held_writes_are_written_early_when_needed() {
     let engine = Arc::new(MemoryEngine::default());
     let (writer, handle) = Writer::new(Arc::clone(&engine) as Arc<dyn Engine>);
     let writing = tokio::spawn(writer.run());

@@ -1,4 +1,4 @@
-//! Where the disk can't keep up the next write begins before this one has ended. Nobody notices, except by the clock.
+//! Under a backlog the next write begins before the previous one is synced, which affects only timing.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -97,8 +97,8 @@ impl Engine for SlowDisk {
         self.memory.reclaim(family, range)
     }
 
-    fn keep_aside(&self, folder: &Path) -> Result<(), EngineError> {
-        self.memory.keep_aside(folder)
+    fn keep_aside(&self, directory: &Path) -> Result<(), EngineError> {
+        self.memory.keep_aside(directory)
     }
 
     fn disk_bytes(&self) -> u64 {
@@ -131,7 +131,7 @@ fn busy() -> (Arc<SlowDisk>, WriterHandle, Told) {
 
 /// LOG-1 where writes overlap: each is told once a sync that began behind it has ended, and in order.
 #[tokio::test]
-async fn the_next_write_begins_while_the_disk_works_at_this_one() {
+async fn next_write_begins_during_the_current_sync() {
     let (disk, handle, mut told) = busy();
     disk.change(|state| state.granted = 1);
     assert_eq!(told.recv().await, Some((0, Ok(()))));
@@ -153,7 +153,7 @@ async fn the_next_write_begins_while_the_disk_works_at_this_one() {
 
 /// A disk that fails once may say "synced" afterwards, of what it has lost.
 #[tokio::test]
-async fn behind_a_sync_that_failed_nothing_is_said_to_be_stored() {
+async fn writes_after_a_failed_sync_are_not_acknowledged() {
     let (disk, handle, mut told) = busy();
     disk.change(|state| state.granted = 1);
     assert_eq!(told.recv().await, Some((0, Ok(()))));

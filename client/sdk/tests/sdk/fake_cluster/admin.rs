@@ -1,4 +1,4 @@
-//! Administering the fake cluster: just enough to call every method.
+//! The fake cluster's admin service, with just enough behaviour to call every method.
 
 use bytes::Bytes;
 use meridian_proto::admin::admin_service_server::AdminService;
@@ -72,7 +72,7 @@ impl AdminService for Node {
         Ok(Response::new(DeleteTenantResponse { control_index: 2 }))
     }
 
-    /// One a page, so that paging is tried.
+    /// Returns one item per page, to exercise paging.
     async fn list_tenants(
         &self,
         request: Request<ListTenantsRequest>,
@@ -119,7 +119,7 @@ impl AdminService for Node {
         }))
     }
 
-    /// There is one namespace that says something.
+    /// Only one namespace has a policy.
     async fn set_namespace_policy(
         &self,
         request: Request<SetNamespacePolicyRequest>,

@@ -1,10 +1,10 @@
-//! What can happen to a batch on its way.
+//! The faults that can be injected for a batch.
 
 use meridian_proto::v1::ErrorReason;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Nothing.
+    /// No fault.
     Pass,
     /// Stored, but the connection breaks before the ack.
     BreakAfterStore,
@@ -15,7 +15,7 @@ pub enum Fault {
     UnknownBeforeStore,
     /// The leadership moves to the next node; the answer redirects.
     Move,
-    /// Refused for this reason; not stored.
+    /// Rejected with this reason, and not stored.
     Refuse(ErrorReason),
     /// Neither stored nor answered.
     Silence,
@@ -23,10 +23,10 @@ pub enum Fault {
     SilenceAfterStore,
 }
 
-/// Draws faults, the same for the same seed.
+/// Draws faults deterministically from a seed.
 pub struct Dice {
     state: u64,
-    /// Faults in a thousand batches.
+    /// Faults per thousand batches.
     per_mille: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Other regions of the fake cluster: it keeps what it is told, and tells it again.
+//! The fake cluster's geo admin service, which stores settings and returns them.
 
 use meridian_proto::admin::geo_admin_service_server::GeoAdminService;
 use meridian_proto::admin::set_routes_request::Shape;
@@ -9,27 +9,27 @@ use tonic::{Request, Response, Status};
 
 use super::{Node, not_found};
 
-/// What was said of other regions.
+/// The geo-replication settings.
 #[derive(Default)]
 pub struct Geo {
     pub links: Vec<Link>,
-    /// The token shown to each region, and those believed: never told again.
+    /// The presented and accepted tokens of each link, which the API never returns.
     pub secrets: Vec<(String, String, Vec<String>)>,
     pub epoch: u64,
-    /// As it came.
+    /// As received.
     pub shape: Option<Shape>,
     pub regions: Vec<NamespaceRegions>,
-    /// Of the tenants that share something.
+    /// The homes of the tenants that replicate a namespace.
     pub homes: Vec<TenantHome>,
     /// Orphaned topics that were settled, and whether they were adopted.
     pub settled: Vec<(String, bool)>,
-    /// The partition of which another region has another history.
+    /// The partition whose log diverges in another region.
     pub differs_in: Option<u32>,
     /// A region that does not answer.
     pub silent_region: Option<String>,
-    /// The node whose disk has changed.
+    /// The node with a corrupt replica.
     pub damaged_node: Option<u64>,
-    /// Logs of regions that are gone.
+    /// The logs of lost regions.
     pub last_heard: Vec<ArrivingLog>,
 }
 
@@ -286,7 +286,7 @@ impl GeoAdminService for Node {
         Ok(Response::new(CompareLogsResponse { logs: vec![log] }))
     }
 
-    /// A log of 100 offsets, ten of them a part.
+    /// A log of 100 offsets, scrubbed ten at a time.
     async fn scrub_log(
         &self,
         request: Request<ScrubLogRequest>,

@@ -1,5 +1,7 @@
-//! A cluster in memory behind real gRPC on loopback, whose faults are scripted: what the client's promises are
-//! tested against. One log per partition, with the dedup rules of the product in their simplest form.
+//! An in-memory cluster with scripted faults, served over real gRPC on loopback.
+//!
+//! The client's guarantees are tested against it. It has one log per partition and a minimal form of the product's
+//! deduplication rules.
 #![allow(dead_code, missing_docs, unreachable_pub)]
 
 mod admin;
@@ -37,7 +39,7 @@ pub use subscribe::Subscribing;
 pub struct FakeCluster {
     pub addresses: Vec<String>,
     pub state: Arc<Mutex<State>>,
-    /// Ticks with every change, for those who follow.
+    /// Ticks on every change, to wake streams that follow a log.
     pub changes: watch::Sender<u64>,
 }
 
@@ -48,7 +50,7 @@ pub struct State {
     pub namespaces: Vec<(String, String)>,
     pub retentions: BTreeMap<String, meridian_proto::admin::Retention>,
     pub deliveries: BTreeMap<String, meridian_proto::admin::TopicDelivery>,
-    /// What the one namespace says of delivery and of a backlog.
+    /// The delivery and backlog policies of the only namespace.
     pub policy: Option<(Option<meridian_proto::admin::TopicDelivery>, i32)>,
     /// Epochs of named producers.
     pub epochs: BTreeMap<(String, String), u32>,
@@ -58,25 +60,25 @@ pub struct State {
     pub opens: u64,
     pub batches_received: u64,
     pub lookups: u64,
-    /// Which node was asked for a read, and for whose copy.
+    /// For each read, the node that was asked and the requested replica.
     pub reads: Vec<(u64, Option<u64>)>,
     pub credit_bytes: u64,
-    /// Batches that came without credit for them.
+    /// Batches that exceeded their stream's credit.
     pub overdrawn: u64,
     /// How many of the next read responses are the last of their stream.
     pub read_breaks: u32,
-    /// Groups that a drained node leads; each time it is asked, one less.
+    /// The groups that a drained node still leads. Decreases with each request.
     pub led: u64,
     pub subscribing: Subscribing,
     pub geo: geo::Geo,
-    /// How long a question about a topic takes.
+    /// The latency of a request for a topic.
     pub distance: std::time::Duration,
-    /// How long a node is busy with each batch of a stream, however small.
+    /// A node's processing time per batch of a stream, regardless of size.
     pub round: std::time::Duration,
-    /// A node that opens no publish stream, and says nothing; how often it was asked to.
+    /// A node that never answers requests to open a publish stream, and the number of such requests.
     pub mute: Option<u64>,
     pub opens_in_vain: u64,
-    /// A node whose copies lack so many of the last messages.
+    /// A node whose replicas lag by this many messages.
     pub behind: Option<(u64, u64)>,
 }
 
@@ -139,7 +141,7 @@ impl FakeCluster {
         meridian_sdk::Client::connect(self.config()).await.expect("the fake cluster is up")
     }
 
-    /// Looks at or changes a partition of `t`.
+    /// Inspects or changes a partition of `t`.
     pub fn partition<T>(&self, number: u32, look: impl FnOnce(&mut Partition) -> T) -> T {
         let result = self.with(|state| {
             let topic = state.topics.get_mut(&resource("t").expect("a good name")).expect("t exists");
@@ -153,7 +155,7 @@ impl FakeCluster {
         look(&mut self.state.lock())
     }
 
-    /// What the next batches to a partition of `t` meet, in this order.
+    /// Scripts the faults of the next batches to a partition of `t`, in order.
     pub fn script(&self, number: u32, faults: impl IntoIterator<Item = Fault>) {
         self.partition(number, |partition| partition.script.extend(faults));
     }
@@ -182,7 +184,7 @@ impl Node {
         &self.cluster.addresses[node as usize - 1]
     }
 
-    /// A dead node's every answer is a broken connection.
+    /// A dead node answers every request with a broken connection.
     pub fn alive(&self) -> Result<(), tonic::Status> {
         match self.cluster.state.lock().down.contains(&self.number) {
             true => Err(tonic::Status::unavailable("connection reset")),
@@ -200,7 +202,7 @@ pub fn not_found(what: &str) -> Failure {
 }
 
 impl State {
-    /// Whether the read stream that has just answered shall break.
+    /// Whether the read stream that has just answered should break.
     pub fn take_read_break(&mut self) -> bool {
         let breaks = self.read_breaks > 0;
         self.read_breaks = self.read_breaks.saturating_sub(1);

@@ -1,4 +1,4 @@
-//! One partition: a list of batches, and who has sent what.
+//! One fake partition: its batches and its producers' state.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,7 +9,7 @@ use meridian_proto::v1::{Durability, ErrorReason, Failure, PublishAck};
 
 use super::Fault;
 
-/// Batches a producer's row remembers.
+/// The number of batches remembered per producer.
 const WINDOW: usize = 64;
 
 #[derive(Clone)]
@@ -29,7 +29,7 @@ pub struct Stored {
     pub base: u64,
     pub appended_at_ms: u64,
     pub batch: Batch,
-    /// What readers get instead, where a test damages it.
+    /// The corrupt bytes that readers get instead, if a test has set them.
     pub served: Option<Bytes>,
 }
 
@@ -65,7 +65,7 @@ impl Partition {
         self.rows.clear();
     }
 
-    /// Who has stored something, in order of the ids.
+    /// The producers that have stored a batch, ordered by id.
     pub fn producers(&self) -> Vec<ProducerId> {
         self.rows.keys().copied().collect()
     }
@@ -94,7 +94,7 @@ impl Partition {
         self.batches.push(Stored { base, appended_at_ms, batch, served: None });
     }
 
-    /// The rules of the log: stored at last + 1, recognised before, refused otherwise.
+    /// Applies the deduplication rules: stores the next sequence, recognizes earlier ones and rejects the rest.
     pub fn append(&mut self, bytes: Bytes) -> Result<PublishAck, Failure> {
         let batch = Batch::verify(bytes)
             .map_err(|error| Failure::new(ErrorReason::CorruptBatch, error.to_string()))?;

@@ -1,4 +1,4 @@
-//! Publishing to the fake cluster, and looking topics up.
+//! The fake cluster's publish and lookup services.
 
 use bytes::Bytes;
 use meridian_model::{BatchBuilder, Codec, Message, ProducerId, hash};
@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{Fault, Node, not_found, resource};
 
-/// What a batch leads to.
+/// The reaction to a batch.
 enum Outcome {
     Answer(Result<PublishAck, Failure>),
     Silence,

@@ -1,4 +1,4 @@
-//! Reading from the fake cluster.
+//! The fake cluster's read service.
 
 use bytes::Bytes;
 use meridian_proto::v1::read_request::Start;
@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Node, State};
 
-/// What the node says next on a read stream.
+/// The next response of a read stream.
 enum Step {
     Say(ReadResponse),
     Break,

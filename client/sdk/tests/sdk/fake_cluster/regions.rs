@@ -1,4 +1,4 @@
-//! Waiting for other regions: the fake cluster has everything at once.
+//! The fake cluster's regions service, which reports every wait as satisfied at once.
 
 use meridian_proto::v1::regions_service_server::RegionsService;
 use meridian_proto::v1::*;

@@ -1,4 +1,4 @@
-//! Subscribing at the fake cluster: every node serves every consumer from one queue for each partition.
+//! The fake cluster's subscribe service, in which all nodes serve consumers from one queue per partition.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,36 +13,36 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{FakeCluster, Node};
 
-/// Who holds what is pulled.
+/// The holder of pulled messages.
 const PULLER: &[u8] = b"pull";
 
 /// One subscription in one partition of `t`.
 #[derive(Clone, Debug, Default)]
 pub struct FakeQueue {
     pub settled: BTreeSet<u64>,
-    /// By offset: the consumer.
+    /// The holder of each offset.
     pub held: BTreeMap<u64, Bytes>,
     pub attempts: BTreeMap<u64, u32>,
     pub seek: u64,
     pub dispatch: u64,
 }
 
-/// What happened, and what shall happen.
+/// The recorded events and scripted faults.
 #[derive(Debug, Default)]
 pub struct Subscribing {
     pub queues: BTreeMap<u32, FakeQueue>,
-    /// Partitions whose leader is looked for.
+    /// Partitions that have no leader.
     pub away: BTreeSet<u32>,
-    /// What the next requests about messages meet.
+    /// The faults of the next acks, nacks and extensions.
     pub script: VecDeque<SubscribeFault>,
-    /// Streams are refused at their beginning.
+    /// Streams are rejected when they open.
     pub refuse_open: Option<ErrorReason>,
     pub opened: Vec<SubscribeOpen>,
     pub said: Vec<Said>,
     pub lease_ms: u64,
 }
 
-/// What a request about messages meets.
+/// A fault for an ack, nack or extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubscribeFault {
     Pass,
@@ -56,7 +56,7 @@ impl Subscribing {
         self.queues.entry(partition).or_insert_with(|| FakeQueue { dispatch: 5, ..FakeQueue::default() })
     }
 
-    /// Messages of a partition that wait for nobody.
+    /// The messages of a partition that are available for delivery.
     pub fn is_settled(&self, partition: u32, offset: u64) -> bool {
         self.queues.get(&partition).is_some_and(|queue| queue.settled.contains(&offset))
     }
@@ -71,7 +71,7 @@ impl FakeQueue {
         (0..end).find(|offset| !self.settled.contains(offset) && !self.held.contains_key(offset))
     }
 
-    /// Applies what a consumer says about messages; nothing of it, if one of them is not its own.
+    /// Applies an ack, nack or extension, or none of it if the consumer does not hold all of its messages.
     fn apply(&mut self, id: &[u8], said: &Said) -> Result<(), Failure> {
         let ranges: &[DeliveredRange] = match said {
             Said::Ack(ack) => &ack.ranges,
@@ -110,9 +110,9 @@ struct Seat {
     node: Node,
     id: Bytes,
     batches: bool,
-    /// Whether each partition is attached, as the consumer was told.
+    /// Whether each partition is attached, as last reported to the consumer.
     told: Vec<bool>,
-    /// What it was given on this stream or named as held.
+    /// The messages delivered on this stream or reported as held.
     given: BTreeSet<(u32, u64)>,
     messages: u64,
     bytes: i64,
@@ -124,7 +124,7 @@ fn one(offset: u64) -> DeliveredRange {
     DeliveredRange { from: offset, to: offset + 1, deliver_at_ms: 0 }
 }
 
-/// The stream is over.
+/// The stream has ended.
 struct Over;
 
 impl Seat {
@@ -168,7 +168,7 @@ impl Seat {
         }
     }
 
-    /// Tells of partitions that came or went.
+    /// Reports partitions that were attached or detached.
     fn attach(&mut self) {
         let mut news = Vec::new();
         self.node.cluster.with(|state| {
@@ -189,7 +189,7 @@ impl Seat {
         news.into_iter().for_each(|source| self.hear(Heard::Source(source)));
     }
 
-    /// Tells of messages that are this consumer's no longer.
+    /// Reports revoked messages.
     fn revoke(&mut self) {
         let mut lost: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
         self.node.cluster.with(|state| {
@@ -335,7 +335,7 @@ impl Seat {
         self.hear(Heard::Confirmed(SubscribeConfirmed { requests: vec![seek.request] }));
     }
 
-    /// Everything that follows from what was said or has changed.
+    /// Sends all responses that follow from the last request or change.
     fn go_on(&mut self) -> Result<(), Over> {
         if self.node.alive().is_err() {
             return Err(Over);
@@ -349,7 +349,7 @@ impl Seat {
         Ok(())
     }
 
-    /// A consumer that leaves gives back what it holds; one whose stream breaks keeps it.
+    /// A consumer that closes releases its messages. One whose stream breaks keeps them.
     async fn serve(mut self, mut inbound: Streaming<SubscribeRequest>) {
         let mut changes = self.node.cluster.changes.subscribe();
         loop {

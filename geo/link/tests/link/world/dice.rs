@@ -1,4 +1,4 @@
-//! Chance from a seed, the same in every run.
+//! A seeded, repeatable random number generator.
 
 /// splitmix64 (Steele, Lea and Flood, 2014).
 #[derive(Clone, Debug)]
@@ -20,7 +20,7 @@ impl Dice {
         self.roll() % bound.max(1)
     }
 
-    /// Whether what happens once in `times` happens now. Never for zero.
+    /// Returns true with probability `1 / times`, and never for zero.
     pub(crate) fn once_in(&mut self, times: u64) -> bool {
         times > 0 && self.below(times) == 0
     }

@@ -1,4 +1,4 @@
-//! Regions in one process, on stopped time.
+//! Several regions in one process, with paused time.
 #![allow(dead_code, reason = "each test binary uses a part")]
 
 pub(crate) mod dice;
@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_commitlog::{Origins, ReadCommitted};
-use meridian_geo_link::{Place, Regions};
+use meridian_api::{Origins, ReadCommitted};
+use meridian_geo_link::{PartitionName, Regions};
 use meridian_geo_protocol::{RouteEpoch, Routes};
 use meridian_model::feature::FeatureLevel;
 use meridian_model::link::{Link, LinkTokens, NamespaceRegions, ShipFrom};
@@ -28,7 +28,7 @@ pub(crate) struct World {
     pub(crate) regions: BTreeMap<String, TestRegion>,
     pub(crate) wire: Arc<Wire>,
     pub(crate) names: Vec<Region>,
-    /// By which routes messages go next, as far as regions have heard of them.
+    /// The routes that the regions switch to during the schedule.
     pub(crate) next_routes: Option<(RouteEpoch, Routes)>,
 }
 
@@ -50,7 +50,7 @@ fn blake3_of(text: &str) -> Box<[u8; 32]> {
 }
 
 impl World {
-    /// Regions that are all linked, of so many nodes, whose namespace `n` goes everywhere, by these routes.
+    /// Creates fully linked regions of `nodes` nodes each, with namespace `n` replicated to all of them.
     pub(crate) fn new(seed: u64, names: &[&str], nodes: usize, routes: Option<Routes>) -> Self {
         let wire = Wire::new(seed);
         let names: Vec<Region> = names.iter().map(|name| region(name)).collect();
@@ -84,27 +84,27 @@ impl World {
     }
 
     /// The same partition in every region.
-    pub(crate) fn create(&mut self, place: &Place) {
+    pub(crate) fn create(&mut self, place: &PartitionName) {
         let everywhere = self.everywhere();
         for region in self.regions.values_mut() {
             region.create(place, &everywhere);
         }
     }
 
-    /// What a region has of another one's partition.
-    pub(crate) fn covered(&self, here: &str, of: &str, place: &Place) -> u64 {
+    /// Returns the watermark in region `here` of the partition's log in region `of`.
+    pub(crate) fn covered(&self, here: &str, of: &str, place: &PartitionName) -> u64 {
         let (here, of) = (&self.regions[here], &self.regions[of]);
         let log = of.shared.log.bounds(of.group(place)).expect("here").log;
         here.shared.log.origin(here.group(place), log).map_or(0, |origin| origin.coverage.watermark.0)
     }
 
-    pub(crate) fn end(&self, of: &str, place: &Place) -> u64 {
+    pub(crate) fn end(&self, of: &str, place: &PartitionName) -> u64 {
         let of = &self.regions[of];
         of.shared.log.bounds(of.group(place)).expect("here").end.0
     }
 
-    /// Whether each region has everything of each other one whose messages it gets.
-    pub(crate) fn is_even(&self, places: &[Place]) -> bool {
+    /// Whether every region has caught up with all of its origins.
+    pub(crate) fn is_even(&self, places: &[PartitionName]) -> bool {
         let names: Vec<&String> = self.regions.keys().collect();
         names.iter().all(|here| {
             let others = names.iter().filter(|of| self.regions[*here].gets(&region(of)));
@@ -114,7 +114,7 @@ impl World {
     }
 }
 
-/// Waits for a condition on stopped time, up to five minutes of it.
+/// Waits for a condition, for up to five minutes of simulated time.
 pub(crate) async fn until(what: &str, mut met: impl FnMut() -> bool) {
     for _ in 0..30_000 {
         if met() {

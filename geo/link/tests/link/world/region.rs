@@ -1,15 +1,16 @@
-//! A region in memory: partitions that every node of it sees, one of which leads each.
+//! An in-memory region, whose nodes share all partitions and lead some of them each.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use meridian_commitlog::memory::MemoryLog;
-use meridian_commitlog::{Append, OriginsError, ReadCommitted};
+use meridian_api::memory::MemoryLog;
+use meridian_api::{Append, OriginsError, ReadCommitted};
 use meridian_geo_link::{
-    Acks, Answer, Door, DoorParts, Entry, EntryConfig, ExitPorts, Exits, Ingress, Knock, Led, LedPartition,
-    Place, Refusal, Regions, Wanted, open_door,
+    AckMessage, AckReplyKind, IngestContext, IngestHandle, IngestRequest, IngestResponse, Ingress,
+    LeaderView, LedPartition, LinkReceiver, LinkSenders, PartitionName, ReceiverConfig, Refusal, Regions,
+    SenderContext, open_ingest,
 };
 use meridian_geo_protocol::Refused;
 use meridian_model::home::TopicClaim;
@@ -22,9 +23,9 @@ use tokio::task::{AbortHandle, JoinHandle};
 
 use super::dice::Dice;
 use super::subscriptions::Subscriptions;
-use super::wire::{TestCarrier, Wire};
+use super::wire::{TestTransport, Wire};
 
-/// Time by the runtime's clock, which stands still where nobody waits.
+/// A wall clock that follows the runtime's paused time.
 pub(crate) struct TestClock(pub(crate) tokio::time::Instant);
 
 impl Clock for TestClock {
@@ -36,18 +37,18 @@ impl Clock for TestClock {
 /// What all nodes of a region share.
 pub(crate) struct Shared {
     pub(crate) log: Arc<MemoryLog>,
-    pub(crate) places: Mutex<BTreeMap<Place, (GroupId, Option<usize>)>>,
+    pub(crate) places: Mutex<BTreeMap<PartitionName, (GroupId, Option<usize>)>>,
     /// Which incarnation every topic here is.
     pub(crate) claim: Mutex<Option<TopicClaim>>,
-    /// Doors by group: they close when the leader moves.
-    doors: Mutex<BTreeMap<GroupId, Vec<AbortHandle>>>,
+    /// The ingest tasks by group. They are aborted when the leader moves.
+    handles: Mutex<BTreeMap<GroupId, Vec<AbortHandle>>>,
     pub(crate) full: Mutex<bool>,
-    /// Partitions take smaller frames than any batch is.
+    /// Whether partitions refuse every frame as oversized.
     pub(crate) narrow: Mutex<bool>,
-    /// A frame is not taken, one in so many, and those behind it are: the head of a pipelined queue fails.
+    /// One in this many frames is refused while later ones pass, as when the head of a pipeline fails.
     pub(crate) fails_one_in: Mutex<u64>,
     dice: Mutex<Dice>,
-    /// The log is read no more.
+    /// Whether confirming a log's end fails.
     pub(crate) unconfirmed: Mutex<bool>,
     pub(crate) subscriptions: Arc<Subscriptions>,
 }
@@ -58,7 +59,7 @@ pub(crate) struct TestLed {
 }
 
 #[async_trait]
-impl Led for TestLed {
+impl LeaderView for TestLed {
     fn led(&self) -> watch::Receiver<Arc<Vec<LedPartition>>> {
         self.led.clone()
     }
@@ -95,67 +96,67 @@ impl Led for TestLed {
 
 #[async_trait]
 impl Ingress for Shared {
-    async fn door(
+    async fn open_handle(
         &self,
-        place: &Place,
+        place: &PartitionName,
         claim: Option<&TopicClaim>,
         upstream: &Region,
-    ) -> Result<Door, Refusal> {
+    ) -> Result<IngestHandle, Refusal> {
         if self.claim.lock().as_ref().zip(claim).is_some_and(|(own, claim)| own.contradicts(claim)) {
             return Err(Refusal::OtherTopic);
         }
         let places = self.places.lock();
-        let known = |(other, _): (&Place, _)| other.topic == place.topic;
+        let known = |(other, _): (&PartitionName, _)| other.topic == place.topic;
         let missing =
             if places.iter().any(known) { Refusal::PartitionMissing } else { Refusal::TopicMissing };
         let (group, leader) = *places.get(place).ok_or(missing)?;
         leader.ok_or(Refusal::NoLeader)?;
         let full = *self.full.lock();
-        let parts = DoorParts {
+        let parts = IngestContext {
             origins: self.log.clone(),
             group,
             upstream: upstream.clone(),
             full: Arc::new(move || full),
         };
-        let mut inner = open_door(parts);
+        let mut inner = open_ingest(parts);
         let (narrow, fails_one_in) = (*self.narrow.lock(), *self.fails_one_in.lock());
         let mut dice = Dice::new(self.dice.lock().roll());
-        let (knocks, mut brought) = mpsc::channel(1_024);
-        let (answered, answers) = mpsc::channel(1_024);
+        let (requests, mut brought) = mpsc::channel(1_024);
+        let (answered, responses) = mpsc::channel(1_024);
         let passed = tokio::spawn(async move {
             loop {
                 tokio::select! {
-                    Some(knock) = brought.recv() => match knock {
-                        Knock::Frame { session, .. } if narrow => {
+                    Some(request) = brought.recv() => match request {
+                        IngestRequest::Frame { session, .. } if narrow => {
                             let result = Err(Refused::Oversized { bytes_max: 10 }.into());
-                            let _ = answered.send(Answer { session, result }).await;
+                            let _ = answered.send(IngestResponse { session, result }).await;
                         }
-                        Knock::Frame { session, .. } if dice.once_in(fails_one_in) => {
-                            let _ = answered.send(Answer { session, result: Err(Refusal::NoLeader) }).await;
+                        IngestRequest::Frame { session, .. } if dice.once_in(fails_one_in) => {
+                            let _ = answered.send(IngestResponse { session, result: Err(Refusal::NoLeader) }).await;
                         }
-                        knock => if inner.knocks.send(knock).await.is_err() { return },
+                        request => if inner.requests.send(request).await.is_err() { return },
                     },
-                    Some(answer) = inner.answers.recv() => if answered.send(answer).await.is_err() { return },
+                    Some(answer) = inner.responses.recv() => if answered.send(answer).await.is_err() { return },
                     else => return,
                 }
             }
         });
-        self.doors.lock().entry(group).or_default().push(passed.abort_handle());
-        Ok(Door { knocks, answers })
+        self.handles.lock().entry(group).or_default().push(passed.abort_handle());
+        Ok(IngestHandle { requests, responses })
     }
 
     async fn probe(&self) -> bool {
         true
     }
 
-    async fn join(&self, acks: Acks) -> Option<Wanted> {
+    async fn join(&self, acks: AckMessage) -> Option<AckReplyKind> {
         self.subscriptions.join(&acks)
     }
 }
 
 struct Node {
     led: watch::Sender<Arc<Vec<LedPartition>>>,
-    exits: Arc<Exits>,
+    senders: Arc<LinkSenders>,
     task: JoinHandle<()>,
 }
 
@@ -170,7 +171,7 @@ pub(crate) struct TestRegion {
     pub(crate) directory: watch::Sender<Arc<Regions>>,
     pub(crate) shared: Arc<Shared>,
     nodes: Vec<Node>,
-    pub(crate) entries: Vec<Arc<Entry>>,
+    pub(crate) receivers: Vec<Arc<LinkReceiver>>,
     pub(crate) next_group: u64,
     published: u64,
 }
@@ -181,7 +182,7 @@ impl TestRegion {
             log: Arc::new(MemoryLog::new(UnixMs(1_000_000))),
             places: Mutex::default(),
             claim: Mutex::default(),
-            doors: Mutex::default(),
+            handles: Mutex::default(),
             full: Mutex::new(false),
             narrow: Mutex::new(false),
             fails_one_in: Mutex::new(0),
@@ -193,56 +194,56 @@ impl TestRegion {
         let (directory, watched) = watch::channel(Arc::new(regions));
         let make = |node: usize| {
             let (led, seen) = watch::channel(Arc::new(Vec::new()));
-            let exits = Exits::new(ExitPorts {
+            let senders = LinkSenders::new(SenderContext {
                 directory: watched.clone(),
                 led: Arc::new(TestLed { shared: shared.clone(), led: seen }),
                 origins: shared.log.clone(),
                 shared: Arc::clone(&shared.subscriptions) as _,
                 log: shared.log.clone(),
-                carrier: Arc::new(TestCarrier { wire: wire.clone(), from: name.clone() }),
-                teller: Arc::new(()),
+                transport: Arc::new(TestTransport { wire: wire.clone(), from: name.clone() }),
+                metadata: Arc::new(()),
                 publishing: Arc::default(),
                 clock: Arc::new(TestClock(tokio::time::Instant::now())),
                 seed: number * 100 + node as u64,
             });
-            let running = exits.clone();
+            let running = senders.clone();
             let task = tokio::spawn(async move { running.run().await });
-            Node { led, exits, task }
+            Node { led, senders, task }
         };
         let nodes: Vec<Node> = (0..nodes).map(make).collect();
-        let entry = |_| Entry::new(EntryConfig::default(), watched.clone(), shared.clone());
-        let entries: Vec<_> = nodes.iter().map(entry).collect();
-        wire.entries.lock().insert(name.clone(), entries.clone());
-        Self { name, directory, shared, nodes, entries, next_group: number * 1_000 + 1, published: 0 }
+        let receiver = |_| LinkReceiver::new(ReceiverConfig::default(), watched.clone(), shared.clone());
+        let receivers: Vec<_> = nodes.iter().map(receiver).collect();
+        wire.receivers.lock().insert(name.clone(), receivers.clone());
+        Self { name, directory, shared, nodes, receivers, next_group: number * 1_000 + 1, published: 0 }
     }
 
     /// Adds a partition that replicates to these regions, led by the first node.
-    pub(crate) fn create(&mut self, place: &Place, regions: &RegionSet) -> GroupId {
+    pub(crate) fn create(&mut self, place: &PartitionName, regions: &RegionSet) -> GroupId {
         let group = GroupId(self.next_group);
         self.next_group += 1;
         self.shared.log.create(group);
         let stamp = Stamp { regions: regions.clone(), allowed: RegionSet::Everywhere };
         self.shared.log.replicate(group, self.name.clone(), Some(stamp));
         self.shared.places.lock().insert(place.clone(), (group, Some(0)));
-        self.tell_leaders();
+        self.publish_leaders();
         group
     }
 
-    pub(crate) fn group(&self, place: &Place) -> GroupId {
+    pub(crate) fn group(&self, place: &PartitionName) -> GroupId {
         self.shared.places.lock()[place].0
     }
 
-    /// A node leads a partition from now on; `None`: nobody does.
-    pub(crate) fn lead(&self, place: &Place, node: Option<usize>) {
+    /// Moves a partition's leadership to `node`, or leaves it without a leader.
+    pub(crate) fn lead(&self, place: &PartitionName, node: Option<usize>) {
         let group = self.group(place);
         if let Some((_, leader)) = self.shared.places.lock().get_mut(place) {
             *leader = node;
         }
-        self.shared.doors.lock().remove(&group).into_iter().flatten().for_each(|door| door.abort());
-        self.tell_leaders();
+        self.shared.handles.lock().remove(&group).into_iter().flatten().for_each(|handle| handle.abort());
+        self.publish_leaders();
     }
 
-    fn tell_leaders(&self) {
+    fn publish_leaders(&self) {
         let places = self.shared.places.lock().clone();
         for (number, node) in self.nodes.iter().enumerate() {
             let ours = places.iter().filter(|(_, (_, leader))| *leader == Some(number));
@@ -260,20 +261,20 @@ impl TestRegion {
         }
     }
 
-    /// The disk says whether it is full; doors that stand learn it by closing.
+    /// Sets whether the disk is full, and closes the open handles so that they see the change.
     pub(crate) fn set_full(&self, full: bool) {
         *self.shared.full.lock() = full;
-        self.close_doors();
+        self.close_handles();
     }
 
     pub(crate) fn set_narrow(&self, narrow: bool) {
         *self.shared.narrow.lock() = narrow;
-        self.close_doors();
+        self.close_handles();
     }
 
-    pub(crate) fn close_doors(&self) {
-        let doors = std::mem::take(&mut *self.shared.doors.lock());
-        doors.into_values().flatten().for_each(|door| door.abort());
+    pub(crate) fn close_handles(&self) {
+        let handles = std::mem::take(&mut *self.shared.handles.lock());
+        handles.into_values().flatten().for_each(|handle| handle.abort());
     }
 
     /// Whether messages of another region come here.
@@ -290,10 +291,10 @@ impl TestRegion {
         });
     }
 
-    /// Publishes a batch for these regions; gives the texts of its messages.
+    /// Publishes a batch for these regions, and returns the texts of its messages.
     pub(crate) async fn publish(
         &mut self,
-        place: &Place,
+        place: &PartitionName,
         count: u64,
         filler: usize,
         to: &RegionSet,
@@ -324,7 +325,7 @@ impl TestRegion {
     }
 
     /// The texts of everything that is kept in a partition, in order.
-    pub(crate) async fn texts(&self, place: &Place) -> Vec<String> {
+    pub(crate) async fn texts(&self, place: &PartitionName) -> Vec<String> {
         let (group, log) = (self.group(place), &self.shared.log);
         let mut texts = Vec::new();
         let start = log.bounds(group).expect("here").start;
@@ -339,16 +340,16 @@ impl TestRegion {
     }
 
     pub(crate) fn status(&self, node: usize, of: &str) -> Arc<meridian_geo_link::LinkStatus> {
-        let found = self.nodes[node].exits.status().into_iter().find(|status| status.region.name() == of);
+        let found = self.nodes[node].senders.status().into_iter().find(|status| status.region.name() == of);
         found.expect("a link")
     }
 }
 
 /// The partition of a topic in the namespace `n`, by number.
-pub(crate) fn place(partition: u32) -> Place {
+pub(crate) fn place(partition: u32) -> PartitionName {
     of("n", partition)
 }
 
-pub(crate) fn of(namespace: &str, partition: u32) -> Place {
-    Place { topic: TopicName::new("default", namespace, "t").expect("a name"), partition }
+pub(crate) fn of(namespace: &str, partition: u32) -> PartitionName {
+    PartitionName { topic: TopicName::new("default", namespace, "t").expect("a name"), partition }
 }

@@ -1,11 +1,14 @@
-//! Streams in memory that delay, repeat and break, and remember what they carried.
+//! In-memory streams that delay, duplicate and break, and record the frames that they carry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use meridian_geo_link::{Carrier, CarrierError, Entry, Heard, STREAM_MESSAGES, Said, Shown, Stream};
+use meridian_geo_link::{
+    LinkReceiver, LinkStream, LinkTransport, LinkTransportError, PeerCertificate, ReceiverMessage,
+    STREAM_MESSAGES, SenderMessage,
+};
 use meridian_model::Region;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -14,11 +17,11 @@ use super::dice::Dice;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Faults {
-    /// A stream breaks at one message in so many, before or after it is delivered.
+    /// A stream breaks at one in this many messages, before or after delivery.
     pub(crate) cut_one_in: u64,
-    /// A frame comes twice, one in so many.
+    /// One in this many frames is duplicated.
     pub(crate) repeat_one_in: u64,
-    /// Each message takes up to so long, in milliseconds.
+    /// The maximum delay per message, in milliseconds.
     pub(crate) delay_ms: u64,
     /// No stream from the first to the second.
     pub(crate) closed: BTreeSet<(Region, Region)>,
@@ -30,7 +33,7 @@ pub(crate) struct Faults {
     pub(crate) uncertified: BTreeSet<(Region, Region)>,
 }
 
-/// What was met.
+/// Counts of the events that occurred.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Met {
     pub(crate) streams: u64,
@@ -44,7 +47,7 @@ pub(crate) struct Met {
 
 #[derive(Default)]
 pub(crate) struct Wire {
-    pub(crate) entries: Mutex<BTreeMap<Region, Vec<Arc<Entry>>>>,
+    pub(crate) receivers: Mutex<BTreeMap<Region, Vec<Arc<LinkReceiver>>>>,
     pub(crate) faults: Mutex<Faults>,
     pub(crate) met: Mutex<Met>,
     /// The bytes of every frame, decompressed, by both ends.
@@ -88,8 +91,8 @@ impl Wire {
     async fn there(
         self: Arc<Self>,
         way: (Region, Region),
-        mut from: mpsc::Receiver<Said>,
-        to: mpsc::Sender<Said>,
+        mut from: mpsc::Receiver<SenderMessage>,
+        to: mpsc::Sender<SenderMessage>,
     ) {
         while let Some(said) = from.recv().await {
             self.delay().await;
@@ -97,11 +100,11 @@ impl Wire {
             if self.is_closed(&way) || self.breaks() {
                 return;
             }
-            if matches!(said, Said::Probe { .. }) && self.faults.lock().probeless.contains(&way) {
+            if matches!(said, SenderMessage::Probe { .. }) && self.faults.lock().probeless.contains(&way) {
                 continue;
             }
             let mut again = None;
-            if let Said::Frame { frame, .. } = &said {
+            if let SenderMessage::Frame { frame, .. } = &said {
                 self.met.lock().frames += 1;
                 self.met.lock().compressed += u64::from(frame.raw_bytes.is_some());
                 let bytes = frame.clone().open().expect("what is sent can be opened");
@@ -124,12 +127,12 @@ impl Wire {
     async fn back(
         self: Arc<Self>,
         way: (Region, Region),
-        mut from: mpsc::Receiver<Heard>,
-        to: mpsc::Sender<Heard>,
+        mut from: mpsc::Receiver<ReceiverMessage>,
+        to: mpsc::Sender<ReceiverMessage>,
     ) {
         while let Some(heard) = from.recv().await {
             self.delay().await;
-            self.met.lock().refused += u64::from(matches!(heard, Heard::Refused { .. }));
+            self.met.lock().refused += u64::from(matches!(heard, ReceiverMessage::Refused { .. }));
             if self.is_closed(&way) || self.breaks() {
                 return;
             }
@@ -140,35 +143,35 @@ impl Wire {
     }
 }
 
-/// The way out of one region.
-pub(crate) struct TestCarrier {
+/// The transport of one region.
+pub(crate) struct TestTransport {
     pub(crate) wire: Arc<Wire>,
     pub(crate) from: Region,
 }
 
 #[async_trait]
-impl Carrier for TestCarrier {
-    async fn open(&self, region: &Region, endpoint: &str) -> Result<Stream, CarrierError> {
+impl LinkTransport for TestTransport {
+    async fn open(&self, region: &Region, endpoint: &str) -> Result<LinkStream, LinkTransportError> {
         let way = (self.from.clone(), region.clone());
         self.wire.delay().await;
         if self.wire.is_closed(&way) {
-            return Err(CarrierError::Unreachable("nobody answers".into()));
+            return Err(LinkTransportError::Unreachable("nobody answers".into()));
         }
         if self.wire.faults.lock().uncertified.contains(&way) {
-            return Err(CarrierError::Unauthorized("the certificate is not accepted".into()));
+            return Err(LinkTransportError::Unauthorized("the certificate is not accepted".into()));
         }
         let node: usize = endpoint.parse().expect("a node's number");
-        let entry = self.wire.entries.lock()[region][node].clone();
+        let receiver = self.wire.receivers.lock()[region][node].clone();
         self.wire.met.lock().streams += 1;
         let (said, sent) = mpsc::channel(STREAM_MESSAGES);
         let (arrives, taken) = mpsc::channel(STREAM_MESSAGES);
-        let (answers, answered) = mpsc::channel(STREAM_MESSAGES);
-        let (told, heard) = mpsc::channel(STREAM_MESSAGES);
+        let (responses, answered) = mpsc::channel(STREAM_MESSAGES);
+        let (replies, heard) = mpsc::channel(STREAM_MESSAGES);
         let there = self.wire.clone().there(way.clone(), sent, arrives);
-        let back = self.wire.clone().back(way, answered, told);
+        let back = self.wire.clone().back(way, answered, replies);
         tokio::spawn(async move {
-            let shown = Shown { names: Vec::new() };
-            let serve = entry.serve(shown, taken, answers);
+            let shown = PeerCertificate { names: Vec::new() };
+            let serve = receiver.serve(shown, taken, responses);
             tokio::pin!(back);
             tokio::select! {
                 () = there => {}
@@ -176,6 +179,6 @@ impl Carrier for TestCarrier {
                 () = serve => back.await,
             }
         });
-        Ok(Stream { said, heard })
+        Ok(LinkStream { outgoing: said, incoming: heard })
     }
 }

@@ -1,4 +1,4 @@
-//! What a schedule can meet.
+//! The operations and conditions that the schedules must cover.
 
 use meridian_random::met;
 

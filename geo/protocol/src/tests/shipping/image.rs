@@ -1,4 +1,4 @@
-//! A log as one region has it: what it can ship, and what the oracle compares.
+//! One region's replica of a log, which shippers read and the oracle compares.
 
 use meridian_model::batch::Batch;
 use meridian_model::{Head, Leaf, LogId, Offset, OffsetRange, Stamp, UnixMs};
@@ -11,9 +11,9 @@ use crate::shipper::{Piece, Reading};
 pub(super) struct Image {
     pub(super) log: LogId,
     pub(super) items: Vec<Item>,
-    /// Bytes below are gone.
+    /// Batches below this offset are trimmed.
     pub(super) start: Offset,
-    /// Heads below are gone too.
+    /// Heads below this offset are trimmed too.
     pub(super) heads_from: Offset,
 }
 

@@ -1,4 +1,4 @@
-//! Three simulated regions: an origin, a hop and a destination, with everything between them that can go wrong.
+//! Simulates an origin, a hop and a destination, with faults between them.
 
 mod coverage;
 mod image;

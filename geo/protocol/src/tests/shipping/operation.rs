@@ -1,4 +1,4 @@
-//! One step of a schedule: what random bytes mean in the present state.
+//! Interprets random bytes as one step of a schedule.
 
 use meridian_model::{Head, Leaf, LogId, Offset, RegionSet, Stamp, UnixMs};
 
@@ -15,7 +15,7 @@ use crate::tests::dice::Dice;
 
 const MESSAGES_MAX: u64 = 60;
 const LOGS_MAX: usize = 4;
-/// Packets on their way at most: older ones are lost.
+/// The maximum number of packets in flight. Older ones are lost.
 const PACKETS_MAX: usize = 40;
 
 pub(super) fn step(world: &mut World, bytes: &[u8; TAPE], counts: &mut Counts) -> Result<(), String> {
@@ -99,7 +99,7 @@ fn publish(world: &mut World, dice: &mut Dice<'_>, counts: &mut Counts) {
     let elsewhere = dice.one_in(8);
     let origin = world.newest();
     if elsewhere && origin.image.end().0 < MESSAGES_MAX && !origin.deleted {
-        // What another region brought takes offsets and is part of the chain, and is not shipped as this log's own.
+        // Batches from another region occupy offsets and are part of the chain, but are not sent as this log's own.
         origin.image.store_foreign(&batch);
     } else if origin.rule && oracle::goes(&stamp, &d) && !oracle::goes(&stamp, &h) {
         counts.met(Met::PublishRefusedByRule);
@@ -113,7 +113,7 @@ fn deliver(world: &mut World, dice: &mut Dice<'_>, counts: &mut Counts) -> Resul
     if world.network.is_empty() {
         return Ok(());
     }
-    // Mostly in order: then windows get far.
+    // Deliver mostly in order, so that the windows advance.
     let at = if dice.below(4) < 3 { 0 } else { dice.below(world.network.len()) };
     let is_frame = matches!(world.network[at].body, Body::Frame(_));
     match dice.below(10) {
@@ -137,7 +137,7 @@ fn deliver(world: &mut World, dice: &mut Dice<'_>, counts: &mut Counts) -> Resul
     world.arrive(packet, counts)
 }
 
-/// A damaged copy of a frame is never taken for one: the stream is cut, or a bit flips that nobody else noticed.
+/// A corrupt frame is never accepted, whether it is truncated or has a flipped bit.
 fn damage(packet: &Packet, dice: &mut Dice<'_>, counts: &mut Counts) {
     let Body::Frame(bytes) = &packet.body else {
         return;
@@ -259,7 +259,7 @@ fn history(world: &mut World, dice: &mut Dice<'_>, counts: &mut Counts) {
         }
         3..=4 if more && origin.before.is_none() => {
             counts.met(Met::Restored);
-            // Sealed where the backup ends. What the new log has of the old one, it does not ship.
+            // The old log is sealed at the backup's end. The new log does not send the old one's messages.
             origin.before = Some(origin.image.clone());
             origin.image.items.retain(|item| item.range().to <= kept);
             origin.change = None;
@@ -278,7 +278,7 @@ fn history(world: &mut World, dice: &mut Dice<'_>, counts: &mut Counts) {
             let log = origin.image.log;
             for receiver in [&mut world.hop, &mut world.destination] {
                 let epoch = receiver.coverage.row(log).map_or(RouteEpoch(1), |row| row.epoch);
-                // One that never let it in has nothing to close.
+                // A receiver that never opened the log has nothing to close.
                 let _ = receiver.coverage.close(log, epoch);
             }
             world.add_log(Image::new(id), Offset(0));
@@ -287,7 +287,7 @@ fn history(world: &mut World, dice: &mut Dice<'_>, counts: &mut Counts) {
     }
 }
 
-/// An upstream with other policies, or none, ships what must not be here, or too much at once.
+/// An upstream with different policies, or none, sends a forbidden batch or an oversized frame.
 fn forge(world: &mut World, dice: &mut Dice<'_>, counts: &mut Counts) -> Result<(), String> {
     counts.met(Met::OpForge);
     let log = world.newest().image.log;
@@ -312,7 +312,7 @@ fn forge(world: &mut World, dice: &mut Dice<'_>, counts: &mut Counts) -> Result<
     Ok(())
 }
 
-/// A frame of one of the histories of a log that changed its past comes late, and fits the watermark.
+/// A frame from one history of a rolled-back log arrives late, and begins at the watermark.
 fn other_history(world: &mut World, dice: &mut Dice<'_>, counts: &mut Counts) -> Result<(), String> {
     counts.met(Met::OpOtherHistory);
     let Some(origin) = world.origins.iter().rev().find(|origin| origin.before.is_some()) else {
@@ -332,7 +332,7 @@ fn other_history(world: &mut World, dice: &mut Dice<'_>, counts: &mut Counts) ->
             let (range, after) = (item.range(), item.after());
             (before, Item::Skip(Skip { range, reason: SkipReason::Narrowed, after, verified: true }))
         }
-        // Or one that nobody has seen, of an upstream that was itself rolled back.
+        // Or a frame of an unseen history, from an upstream that was itself rolled back.
         _ if dice.one_in(3) => {
             let range = meridian_model::OffsetRange::one(row.watermark);
             let (before, after) = (Head([0x5a; 32]), Head([0x5b; 32]));

@@ -1,4 +1,4 @@
-//! What must be true at all times, and what must be true in the end. Shares no code with the protocol's decisions.
+//! The safety and liveness checks, which share no code with the protocol's decisions.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::receiver::Receiver;
 use super::world::{LEGS, Leg, Origin, World, region};
 use crate::frame::{Item, Skip, SkipReason};
 
-/// Rounds in which a healthy world has everything.
+/// The number of fault-free rounds within which everything must arrive.
 const ROUNDS_MAX: usize = 60;
 
 /// Whether a message is to be in a region, by both of its sets.
@@ -107,7 +107,7 @@ impl World {
         in_history(&origin.image) || origin.before.as_ref().is_some_and(in_history)
     }
 
-    /// A good network, nobody fails, everybody is told: rounds until nothing moves.
+    /// Runs rounds without faults, with all routes known, until nothing changes.
     pub(super) fn heal(&mut self, counts: &mut Counts) -> Result<(), String> {
         self.network.clear();
         self.open_all();

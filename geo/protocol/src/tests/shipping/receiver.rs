@@ -1,4 +1,4 @@
-//! A region that takes frames: a leader that proposes, a log that applies, and what is stored in the end.
+//! A simulated receiving region: a leader that proposes, a log that applies, and the stored result.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::world::{Body, Leg, Packet, region};
 use crate::coverage::{Accepted, Coverage, Decision, Refused};
 use crate::frame::{Frame, Item, SkipReason, Verified};
 
-/// What the destination takes in one frame, in bytes: small, so that frames meet it.
+/// The destination's frame limit in bytes, small enough that frames reach it.
 pub(super) const ENTRY_BYTES: usize = 900;
 
 /// A frame on its way into the receiver's log.
@@ -45,7 +45,7 @@ impl Receiver {
         self.coverage.row(log).map_or(Offset(0), |row| row.watermark)
     }
 
-    /// A shipper asks what is here.
+    /// Answers a watermark request.
     pub(super) fn answer(&self, leg: Leg, log: LogId, session: u64) -> Packet {
         let body = match self.coverage.row(log) {
             Some(row) if !row.closed => Body::Watermark(row.watermark, row.head),
@@ -54,7 +54,7 @@ impl Receiver {
         Packet { leg, log, session, body }
     }
 
-    /// The leader gets a frame: it checks it, and proposes it or says why not.
+    /// The leader checks a frame, and proposes or refuses it.
     pub(super) fn take(
         &mut self,
         leg: Leg,

@@ -1,4 +1,4 @@
-//! Three regions, the network between them, and what the origin did.
+//! Three regions, the network between them, and the origin's history.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::frame::Frame;
 use crate::route::{RouteChange, RouteEpoch};
 use crate::shipper::{Action, Event, Shipper, ShipperConfig, Stopped};
 
-/// Bytes on their way at most, and bytes of a frame: a few batches.
+/// The window size and the frame size in bytes: a few batches each.
 pub(super) const WINDOW_BYTES: usize = 1_500;
 const FRAME_BYTES: usize = 700;
 
@@ -44,7 +44,7 @@ impl Leg {
     }
 }
 
-/// Something on its way.
+/// A packet in flight.
 #[derive(Clone)]
 pub(super) struct Packet {
     pub(super) leg: Leg,
@@ -108,7 +108,7 @@ impl World {
         self.origins.push(Origin { image, before, deleted: false, base, rule: false, change });
     }
 
-    /// The receivers let in every log that exists.
+    /// The receivers open every existing log.
     pub(super) fn open_all(&mut self) {
         for origin in self.origins.iter().filter(|origin| !origin.deleted) {
             for receiver in [&mut self.hop, &mut self.destination] {
@@ -123,7 +123,7 @@ impl World {
         self.origins.last_mut().expect("there always is one")
     }
 
-    /// A batch that never was before.
+    /// Returns a unique batch.
     pub(super) fn batch(&mut self, count: usize, expire_at: UnixMs) -> Batch {
         self.made += 1;
         let producer = ProducerId::from_u128(u128::from(self.made));
@@ -149,7 +149,7 @@ impl World {
         }
     }
 
-    /// A shipper without memory, connected, that knows the route and the end.
+    /// Creates a fresh, connected shipper that knows the route and the end offset.
     pub(super) fn start(&mut self, leg: Leg, log: LogId, counts: &mut Counts) -> Result<(), String> {
         self.sessions += 1_000;
         let config = ShipperConfig {
@@ -218,14 +218,14 @@ impl World {
             }
         }
         let shipper = self.shippers.get(&(leg, log)).ok_or("no shipper")?;
-        // One frame and what one reading was too long may be beyond the window.
+        // The window may be exceeded by one frame and by the overshoot of one read.
         if shipper.inflight_bytes() > WINDOW_BYTES + 2 * FRAME_BYTES {
             return Err(format!("{leg:?}: {} bytes on their way", shipper.inflight_bytes()));
         }
         Ok(())
     }
 
-    /// A log that was rolled back may have a batch where another one ended before: that makes no frame.
+    /// A rolled-back log may have a batch that spans an old boundary, which cannot form a frame.
     fn changed_its_past(&self, log: LogId) -> bool {
         self.origins.iter().any(|origin| origin.image.log == log && origin.before.is_some())
     }
@@ -263,7 +263,7 @@ impl World {
         Ok(())
     }
 
-    /// A reply reaches a shipper: of its present session, or of one that must not matter any more.
+    /// A reply reaches a shipper, for its current session or for a stale one.
     fn reply(
         &mut self,
         leg: Leg,

@@ -16,7 +16,7 @@ enum Fate {
     Vanished,
     /// Took effect after the client had given up.
     Late,
-    /// Turned away at the door, which the client was told.
+    /// Rejected on arrival, and the client received the rejection.
     TurnedAway,
     /// The client died while it waited.
     Crashed,

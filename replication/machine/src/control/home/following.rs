@@ -1,26 +1,27 @@
-//! Following the home: what it says becomes so here. Nothing is destroyed that the home did not know and delete.
+//! Applies a home region's metadata locally. Only what the home knew and deleted is deleted here.
 
 use meridian_model::TopicName;
 use meridian_model::home::{Deletion, HomeVersion, NamespaceTold, TenantTold, TopicTold};
 use meridian_model::{Region, RegionSet, UnixMs, limits};
 
 use super::super::{ControlDone, ControlMachine, ControlRefusal};
-use super::{Standing, Subject, TenantHome};
+use super::{HomeStatus, Subject, TenantHome};
 use crate::Effect;
 
-/// How something that a home listed relates to what is told now.
+/// How an earlier listing by a home relates to the metadata now received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Past {
-    /// The home knew it: what it does not list any more, it deleted.
+    /// The home knew the earlier listing, so it has deleted whatever it no longer lists.
     Known,
-    /// Two regions made themselves home without knowing of each other: what only this one has is offered.
+    /// Two regions were promoted without knowing of each other. What only this region has is offered to the home.
     Rival,
-    /// Another region became the home without knowing it: an operator decides.
+    /// Another region became the home without knowing the listing. An operator must decide.
     Lost,
 }
 
 impl Past {
-    /// `since`: when it was listed. What did not fit here may come from a home long before the last one that was heard.
+    /// `since` is the version at which the subject was listed. After failed attempts, it may belong to a much earlier
+    /// home.
     pub(super) fn of(since: &HomeVersion, told: &TenantTold) -> Self {
         let contains = |base: &HomeVersion| base.is_of_one_reign(since) && base.version >= since.version;
         let contained = told.base.as_ref().is_some_and(contains);
@@ -31,29 +32,29 @@ impl Past {
         }
     }
 
-    /// What becomes of it where the present home does not list it. `None`: it is deleted.
-    fn standing(self) -> Option<Standing> {
+    /// The status of a subject that the current home does not list. `None` means that it is deleted.
+    fn home_status(self) -> Option<HomeStatus> {
         match self {
             Past::Known => None,
-            Past::Rival => Some(Standing::Offered),
-            Past::Lost => Some(Standing::Orphaned),
+            Past::Rival => Some(HomeStatus::Offered),
+            Past::Lost => Some(HomeStatus::Orphaned),
         }
     }
 }
 
-/// One time of following.
+/// The state of applying one metadata update.
 struct Round<'a> {
     told: &'a TenantTold,
     /// The home's deletion records. `None` at feature level 1.
     deletions: Option<&'a [Deletion]>,
-    /// Of each new partition.
-    copies: u32,
+    /// The replication factor of new partitions.
+    replica_count: u32,
     seed: u128,
     misfits: Vec<String>,
 }
 
 impl Round<'_> {
-    /// A home that was rolled back repeats version numbers, so where there are deletion records these prove nothing.
+    /// A rolled-back home repeats version numbers, so they prove no deletion when deletion records are available.
     fn past(&self, since: &HomeVersion) -> Past {
         match Past::of(since, self.told) {
             Past::Known if self.deletions.is_some() => Past::Lost,
@@ -67,13 +68,13 @@ impl Round<'_> {
 
     fn misfit(&mut self, what: &str, refusal: &ControlRefusal) {
         if self.misfits.len() < limits::HOME_MISFITS_MAX {
-            self.misfits.push(format!("{what}: {refusal}"));
+            self.misfits.push(format!("{what}: {}", refusal.stored_text()));
         }
     }
 }
 
 impl ControlMachine {
-    /// Takes what a region says of a tenant whose home is elsewhere, at feature level 1.
+    /// Applies the metadata of a tenant whose home is another region, at feature level 1.
     pub(in crate::control) fn follow(
         &mut self,
         from: &Region,
@@ -83,7 +84,7 @@ impl ControlMachine {
     ) -> Result<ControlDone, ControlRefusal> {
         if self.has_topic_ids() {
             return Err(ControlRefusal::conflict(
-                "the feature level rose since this was proposed: ask again",
+                "the feature level was raised after this change was proposed: retry",
             ));
         }
         let here = self.admit_told(from, told, UnixMs(0))?;
@@ -92,7 +93,7 @@ impl ControlMachine {
         Ok(ControlDone::Changed)
     }
 
-    /// Refuses what the sender may not say, or what is not new. Returns this region.
+    /// Refuses metadata from the wrong sender, and metadata that is not new. Returns the local region.
     pub(super) fn admit_told(
         &self,
         from: &Region,
@@ -100,33 +101,40 @@ impl ControlMachine {
         changed_at: UnixMs,
     ) -> Result<Region, ControlRefusal> {
         let here = self.here()?.clone();
-        if self.teller(&told.at.home, &here) != Some(from) && !planted!(HomeBelievesAnyone) {
-            let why = format!("by the routes {from} does not speak for {}", told.at.home);
+        if self.metadata_source(&told.at.home, &here) != Some(from) && !planted!(HomeBelievesAnyone) {
+            let why = format!(
+                "by the route table, {from} is not the metadata source for the home region {}",
+                told.at.home
+            );
             return Err(ControlRefusal::conflict(why));
         }
         let is_new = |row: &TenantHome| row.takes(&told.at) || self.is_refresh(row, &told.at, changed_at);
         if !self.home(&told.tenant).is_none_or(is_new) {
-            return Err(ControlRefusal::conflict("what is known here is as new"));
+            return Err(ControlRefusal::conflict(format!(
+                "the metadata of tenant {} is already up to date",
+                told.tenant
+            )));
         }
         if let Some(namespace) = self.not_asked(told) {
-            let why = format!("{namespace} is shared since this was asked for: ask again");
+            let why =
+                format!("namespace {namespace} became replicated after the metadata was requested: retry");
             return Err(ControlRefusal::conflict(why));
         }
         Ok(here)
     }
 
-    /// Makes what is told hold here. What does not fit is noted, and the rest is done all the same. With `deletions`, the
-    /// absence of a topic or a namespace deletes nothing.
+    /// Applies the received metadata. Parts that cannot be applied are recorded as misfits, and the rest is still
+    /// applied. With `deletions`, the absence of a topic or namespace deletes nothing.
     pub(super) fn apply_told(
         &mut self,
         here: &Region,
         told: &TenantTold,
         deletions: Option<&[Deletion]>,
-        (copies, seed): (u32, u128),
+        (replica_count, seed): (u32, u128),
         effects: &mut Vec<Effect>,
     ) {
         let known = self.homes.get(&told.tenant).cloned();
-        let mut round = Round { told, deletions, copies, seed, misfits: Vec::new() };
+        let mut round = Round { told, deletions, replica_count, seed, misfits: Vec::new() };
         if !(told.namespaces.is_empty() || self.tenants.contains_key(&told.tenant))
             && let Err(refusal) = self.create_tenant(&told.tenant, effects)
         {
@@ -140,7 +148,7 @@ impl ControlMachine {
         self.followed(here, known, round, effects);
     }
 
-    /// A namespace of which nothing is told, because it was not shared here when this was asked for.
+    /// A namespace that the update does not cover, because it was not yet shared here when the update was requested.
     fn not_asked(&self, told: &TenantTold) -> Option<String> {
         let known = |name: &String| {
             told.asked.contains(name) || told.namespaces.iter().any(|listed| listed.namespace == *name)
@@ -148,7 +156,7 @@ impl ControlMachine {
         self.shared_of(&told.tenant).into_iter().find(|name| !known(name))
     }
 
-    /// Notes how far this region is, and takes over where it should and has everything.
+    /// Records the applied version, and takes over as the home if this region is the heir and has applied everything.
     fn followed(
         &mut self,
         here: &Region,
@@ -175,23 +183,23 @@ impl ControlMachine {
         }
     }
 
-    /// If this region was the home: everything that is shared was listed, by itself.
+    /// If this region was the home, marks everything shared as listed under its own last version.
     pub(super) fn step_down(&mut self, tenant: &str, effects: &mut Vec<Effect>) {
         let own = self.home(tenant).filter(|_| self.is_home_of(tenant));
         let Some(at) = own.map(|row| row.at.clone()) else { return };
         for namespace in self.shared_of(tenant) {
             let topics = self.live_topics(tenant, &namespace);
             let topics: Vec<_> = topics
-                .filter(|topic| self.standing(&Subject::topic(&topic.name)) != Some(&Standing::Orphaned))
+                .filter(|topic| self.home_status(&Subject::topic(&topic.name)) != Some(&HomeStatus::Orphaned))
                 .map(|topic| {
                     (Subject::topic(&topic.name), Some(self.identity(topic).birth), topic.partitions.len())
                 })
                 .collect();
             let itself = (Subject::namespace(tenant, &namespace), None, 0);
             for (subject, birth, partitions) in topics.into_iter().chain([itself]) {
-                if self.standing(&subject) != Some(&Standing::Orphaned) {
+                if self.home_status(&subject) != Some(&HomeStatus::Orphaned) {
                     let (partitions, since) = (partitions as u32, at.clone());
-                    self.set_standing(subject, Standing::Listed { birth, partitions, since }, effects);
+                    self.set_home_status(subject, HomeStatus::Listed { birth, partitions, since }, effects);
                 }
             }
         }
@@ -215,7 +223,7 @@ impl ControlMachine {
         }
     }
 
-    /// Lets a namespace replicate as its home says, where that is possible and allowed here.
+    /// Applies a namespace's replication settings from the home, if links and the local residency rule allow it.
     fn share(
         &mut self,
         tenant: &str,
@@ -230,7 +238,8 @@ impl ControlMachine {
         }
         let said = self.namespace_regions(tenant, namespace);
         if said.is_none_or(|said| (&said.regions, &said.allowed) != (&regions, &told.allowed)) {
-            let bound = said.filter(|_| self.standing(&subject).is_none() && !planted!(HomeWidensResidency));
+            let bound =
+                said.filter(|_| self.home_status(&subject).is_none() && !planted!(HomeWidensResidency));
             if let (Some(said), RegionSet::Only(named)) = (bound, &regions)
                 && let Some(region) = named.iter().find(|region| !said.allowed.contains(region))
             {
@@ -244,7 +253,7 @@ impl ControlMachine {
         Ok(())
     }
 
-    /// Lets a namespace say of the messages in its topics what another region says.
+    /// Applies a namespace policy from another region.
     pub(super) fn follow_policy(
         &mut self,
         tenant: &str,
@@ -270,7 +279,14 @@ impl ControlMachine {
         let (retention, delivery) = (told.retention, told.delivery);
         let present = match self.topics.get(&name) {
             None => {
-                self.create_topic(&name, told.partitions, round.copies, retention, round.seed, effects)?;
+                self.create_topic(
+                    &name,
+                    told.partitions,
+                    round.replica_count,
+                    retention,
+                    round.seed,
+                    effects,
+                )?;
                 told.partitions
             }
             Some(topic) if topic.deleting => {
@@ -278,8 +294,8 @@ impl ControlMachine {
             }
             Some(topic) => topic.partitions.len() as u32,
         };
-        let other = match self.standing(&Subject::topic(&name)) {
-            Some(Standing::Listed { birth, since, .. }) => {
+        let other = match self.home_status(&Subject::topic(&name)) {
+            Some(HomeStatus::Listed { birth, since, .. }) => {
                 birth.as_ref() != Some(&told.birth) && round.past(since) == Past::Known
             }
             _ => false,
@@ -300,45 +316,45 @@ impl ControlMachine {
         Ok(())
     }
 
-    /// A topic that the home does not list.
+    /// Handles a topic that the home does not list.
     fn unlisted(&mut self, round: &Round<'_>, name: &TopicName, effects: &mut Vec<Effect>) {
         let subject = Subject::topic(name);
-        match self.standing(&subject) {
-            Some(Standing::Listed { since, .. }) => match round.past(since).standing() {
-                Some(standing) => self.set_standing(subject, standing, effects),
-                // It lives, so nothing refuses this.
+        match self.home_status(&subject) {
+            Some(HomeStatus::Listed { since, .. }) => match round.past(since).home_status() {
+                Some(home_status) => self.set_home_status(subject, home_status, effects),
+                // The topic is live, so this cannot be refused.
                 None => drop(self.delete_topic(name, effects)),
             },
-            None => self.set_standing(subject, Standing::Offered, effects),
-            Some(Standing::Offered | Standing::Orphaned) => {}
+            None => self.set_home_status(subject, HomeStatus::Offered, effects),
+            Some(HomeStatus::Offered | HomeStatus::Orphaned) => {}
         }
     }
 
-    /// Namespaces that are shared here, and that the home does not list.
+    /// Handles namespaces that are shared here but that the home does not list.
     fn follow_absence(&mut self, round: &mut Round<'_>, effects: &mut Vec<Effect>) {
         let told = round.told;
         for namespace in self.shared_of(&told.tenant) {
             let listed = told.namespaces.iter().any(|known| known.namespace == namespace);
             let regions = self.namespace_regions(&told.tenant, &namespace).map(|said| &said.regions);
-            let standing = self.standing(&Subject::namespace(&told.tenant, &namespace)).cloned();
-            let past = match &standing {
-                Some(Standing::Listed { since, .. }) => Some(round.past(since)),
+            let home_status = self.home_status(&Subject::namespace(&told.tenant, &namespace)).cloned();
+            let past = match &home_status {
+                Some(HomeStatus::Listed { since, .. }) => Some(round.past(since)),
                 _ => None,
             };
             if listed {
                 continue;
             }
             if !regions.is_some_and(|regions| regions.contains(&told.at.home)) {
-                // In this the home has no part, and says nothing of it.
-                self.forget_standings_of(&told.tenant, &namespace, effects);
+                // The home is not one of this namespace's regions, so it never lists it.
+                self.forget_home_statuses_of(&told.tenant, &namespace, effects);
             } else if past.is_some() && told.elsewhere.contains(&namespace) {
                 self.keep_to_itself(&told.tenant, &namespace, effects);
-            } else if matches!(standing, Some(Standing::Listed { .. } | Standing::Orphaned))
+            } else if matches!(home_status, Some(HomeStatus::Listed { .. } | HomeStatus::Orphaned))
                 && round.deletes_namespace(&namespace)
                 && self.live_topics(&told.tenant, &namespace).next().is_none()
             {
                 self.follow_namespace_deletion(round, &namespace, effects);
-            } else if !matches!(standing, Some(Standing::Orphaned)) {
+            } else if !matches!(home_status, Some(HomeStatus::Orphaned)) {
                 self.unlisted_namespace(round, &namespace, past, effects);
             }
         }
@@ -357,15 +373,15 @@ impl ControlMachine {
         topics.iter().for_each(|name| self.unlisted(round, name, effects));
         let lives = self.live_topics(tenant, namespace).next().is_some();
         let subject = Subject::namespace(tenant, namespace);
-        match past.and_then(Past::standing) {
-            Some(standing) => self.set_standing(subject, standing, effects),
-            // Something in it was never known to the home.
-            None if lives || past.is_none() => self.set_standing(subject, Standing::Offered, effects),
+        match past.and_then(Past::home_status) {
+            Some(home_status) => self.set_home_status(subject, home_status, effects),
+            // The home never knew the namespace, or one of its topics.
+            None if lives || past.is_none() => self.set_home_status(subject, HomeStatus::Offered, effects),
             None => self.follow_namespace_deletion(round, namespace, effects),
         }
     }
 
-    /// Does not fit until the namespace's deleted topics are gone.
+    /// Records a misfit until the namespace's deleted topics are gone.
     fn follow_namespace_deletion(
         &mut self,
         round: &mut Round<'_>,
@@ -377,22 +393,27 @@ impl ControlMachine {
         }
     }
 
-    /// A namespace does not replicate to this region any more: what is here stays, and is its own.
+    /// Makes a namespace local after it stops replicating to this region. Its data is kept.
     fn keep_to_itself(&mut self, tenant: &str, namespace: &str, effects: &mut Vec<Effect>) {
         let Some(here) = self.region.clone() else { return };
         let only = RegionSet::only([&here]);
-        // Nothing is asked of other regions, so nothing refuses this.
+        // No other region is involved, so this cannot be refused.
         drop(self.set_namespace_regions((tenant, namespace), (&only, &RegionSet::Everywhere), None, effects));
-        self.forget_standings_of(tenant, namespace, effects);
+        self.forget_home_statuses_of(tenant, namespace, effects);
         self.detach_identities(tenant, namespace, effects);
     }
 
-    /// What is in a namespace is this region's own again.
-    pub(super) fn forget_standings_of(&mut self, tenant: &str, namespace: &str, effects: &mut Vec<Effect>) {
+    /// Makes a namespace and its topics local to this region again.
+    pub(super) fn forget_home_statuses_of(
+        &mut self,
+        tenant: &str,
+        namespace: &str,
+        effects: &mut Vec<Effect>,
+    ) {
         self.pin_identities(tenant, namespace, effects);
         let topics: Vec<Subject> =
             self.live_topics(tenant, namespace).map(|topic| Subject::topic(&topic.name)).collect();
         let itself = Subject::namespace(tenant, namespace);
-        topics.into_iter().chain([itself]).for_each(|subject| self.forget_standing(subject, effects));
+        topics.into_iter().chain([itself]).for_each(|subject| self.forget_home_status(subject, effects));
     }
 }

@@ -1,5 +1,7 @@
-//! Following a home at feature level 2. A topic is deleted only by a deletion record that names its identity; one that
-//! the home does not list, or lists with another identity, becomes an orphan.
+//! Applies a home region's metadata at feature level 2.
+//!
+//! A topic is deleted only by a deletion record that names its identity. A topic that the home does not list, or lists
+//! with another identity, becomes an orphan.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +13,7 @@ use meridian_model::{Region, TopicName, UnixMs};
 
 use super::super::{ControlDone, ControlMachine, ControlRefusal};
 use super::following::Past;
-use super::{Revision, Standing, Subject};
+use super::{HomeStatus, Revision, Subject};
 use crate::Effect;
 
 /// The identity of every listed topic, by namespace and name.
@@ -81,7 +83,7 @@ impl ControlMachine {
         }
         self.apply_told(&here, &taken, Some(&deletions), drawn, effects);
         for revision in revisions {
-            if matches!(self.standing(&revision.subject), Some(Standing::Listed { .. })) {
+            if matches!(self.home_status(&revision.subject), Some(HomeStatus::Listed { .. })) {
                 self.put_revision(revision, effects);
             }
         }
@@ -92,15 +94,15 @@ impl ControlMachine {
     fn apply_deletion(&mut self, told: &TenantTold, deletion: &Deletion, effects: &mut Vec<Effect>) {
         let Some((topic, identity)) = &deletion.topic else { return };
         let Ok(name) = TopicName::new(&told.tenant, &deletion.namespace, topic) else { return };
-        let shared =
-            self.standing(&Subject::topic(&name)).is_some() && !told.elsewhere.contains(&deletion.namespace);
+        let shared = self.home_status(&Subject::topic(&name)).is_some()
+            && !told.elsewhere.contains(&deletion.namespace);
         if shared && self.topic(&name).is_some_and(|topic| self.identity(topic).matches(identity)) {
             // Refused only if it is being deleted already.
             drop(self.delete_topic(&name, effects));
         }
     }
 
-    /// Rewrites a listed namespace into what is to hold here, and collects the revisions that follow from it.
+    /// Rewrites a listed namespace to the settings that should apply here, and collects the resulting revisions.
     fn reconcile_namespace(
         &self,
         told: &TenantTold,
@@ -111,7 +113,7 @@ impl ControlMachine {
         let known = self.revision(&Subject::namespace(&told.tenant, &namespace.namespace));
         let told_at = revision.map(|revision| revision.settings_at);
         let stale =
-            self.standing(&known.subject).is_some() && told_at.is_some_and(|at| at < known.settings_at);
+            self.home_status(&known.subject).is_some() && told_at.is_some_and(|at| at < known.settings_at);
         let widened = self.widened_namespace(&told.tenant, namespace);
         let ahead = stale && widened != (namespace.delivery, namespace.backlog);
         if ahead {
@@ -129,7 +131,8 @@ impl ControlMachine {
         });
     }
 
-    /// The same for a topic. False: another topic has its name here, so it does not count as listed.
+    /// The same for a topic. Returns `false` if a different topic has its name here, so that it does not count as
+    /// listed.
     fn reconcile_topic(
         &self,
         told: &TenantTold,
@@ -141,7 +144,7 @@ impl ControlMachine {
         let mut identity = TopicIdentity { birth: topic.birth.clone(), id: revision.and_then(|of| of.id) };
         let told_at = revision.map(|revision| revision.settings_at);
         let older = told_at.is_some_and(|at| at < known.settings_at);
-        let stale = match (self.topic(name), self.standing(&known.subject)) {
+        let stale = match (self.topic(name), self.home_status(&known.subject)) {
             (Some(here), _) if here.deleting => return true,
             (None, _) => false,
             // It was shared before, if it has a revision.
@@ -151,9 +154,9 @@ impl ControlMachine {
                 older
             }
             // Topics of one name that two regions had before they shared a home become one.
-            (_, Some(Standing::Offered)) => true,
-            (_, Some(Standing::Listed { since, .. })) if Past::of(since, told) == Past::Rival => true,
-            (_, Some(Standing::Listed { .. } | Standing::Orphaned)) => return false,
+            (_, Some(HomeStatus::Offered)) => true,
+            (_, Some(HomeStatus::Listed { since, .. })) if Past::of(since, told) == Past::Rival => true,
+            (_, Some(HomeStatus::Listed { .. } | HomeStatus::Orphaned)) => return false,
         };
         let widened = self.widened_topic(name, topic);
         let ahead = stale && told_at.is_some() && widened != (topic.retention, topic.delivery);

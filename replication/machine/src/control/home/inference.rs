@@ -1,9 +1,9 @@
-//! Chooses the command that follows a home. Nothing here changes anything.
+//! Chooses the command that applies a home region's metadata, without changing any state.
 //!
-//! A link at feature level 1 carries no deletion records, so a deletion is inferred from a topic's absence, but only while
-//! nothing shows that the home was rolled back. A cluster that is itself at level 1 must apply `Follow` as the previous
-//! release does, which deletes every absent topic. It *holds* a topic by adding it to the proposed listing with zero
-//! partitions: a count that no home lists, and that marks the topic as an orphan from then on.
+//! A link at feature level 1 carries no deletion records, so a deletion is inferred from a topic's absence, but only
+//! while nothing shows that the home was rolled back. A cluster that is itself at level 1 must apply `Follow` as the
+//! previous release does, which deletes every absent topic. It *holds* a topic by adding it to the proposed listing
+//! with zero partitions: a count that no home lists, and that marks the topic as an orphan from then on.
 
 use meridian_model::home::{Deletion, HomeVersion, TenantDigest, TenantHistory, TenantTold, TopicTold};
 use meridian_model::topology::Topic;
@@ -11,11 +11,11 @@ use meridian_model::{Region, TopicName, UnixMs};
 
 use super::super::{ControlChange, ControlMachine};
 use super::following::Past;
-use super::{Standing, Subject};
+use super::{HomeStatus, Subject};
 
 /// A tenant's shared state, as a link delivered it.
 #[derive(Clone, Debug)]
-pub struct Received {
+pub struct ReceivedMetadata {
     /// The region that sent it.
     pub from: Region,
     /// The state.
@@ -34,7 +34,8 @@ fn find<'a>(told: &'a TenantTold, name: &TopicName) -> Option<&'a TopicTold> {
 impl ControlMachine {
     /// Whether a digest is older than what is known here of the same home.
     pub fn is_behind(&self, from: &Region, digest: &TenantDigest) -> bool {
-        let speaks = self.region().is_some_and(|here| self.teller(&digest.at.home, here) == Some(from));
+        let speaks =
+            self.region().is_some_and(|here| self.metadata_source(&digest.at.home, here) == Some(from));
         speaks
             && self
                 .home(&digest.tenant)
@@ -44,13 +45,19 @@ impl ControlMachine {
     /// Whether a topic is an orphan that was held at feature level 1.
     pub fn is_held(&self, name: &TopicName) -> bool {
         let marked =
-            matches!(self.standing(&Subject::topic(name)), Some(Standing::Listed { partitions: 0, .. }));
+            matches!(self.home_status(&Subject::topic(name)), Some(HomeStatus::Listed { partitions: 0, .. }));
         marked && !self.is_home_of(name.tenant())
     }
 
-    /// The command that follows what was received. New partitions get `copies` replicas, and log ids from `seed`.
-    pub fn follow_command(&self, received: Received, copies: u32, seed: u128) -> ControlChange {
-        let Received { from, mut told, mut history, seen_behind } = received;
+    /// Builds the command that applies `received`. New partitions get `replica_count` replicas, and log ids from
+    /// `seed`.
+    pub fn follow_command(
+        &self,
+        received: ReceivedMetadata,
+        replica_count: u32,
+        seed: u128,
+    ) -> ControlChange {
+        let ReceivedMetadata { from, mut told, mut history, seen_behind } = received;
         if history.is_none() {
             let (held, absent): (Vec<&Topic>, Vec<&Topic>) =
                 self.absent_topics(&told).into_iter().partition(|topic| self.is_held(&topic.name));
@@ -67,24 +74,24 @@ impl ControlMachine {
         }
         let told = Box::new(told);
         match history.map(Box::new) {
-            Some(history) => ControlChange::FollowWithHistory { from, told, history, copies, seed },
-            None => ControlChange::Follow { from, told, copies, seed },
+            Some(history) => ControlChange::FollowWithHistory { from, told, history, replica_count, seed },
+            None => ControlChange::Follow { from, told, replica_count, seed },
         }
     }
 
     /// Whether the home of `told` once listed the subject, going by version numbers.
     fn was_known(&self, told: &TenantTold, subject: &Subject) -> bool {
         let own = self.home(&told.tenant).filter(|_| self.is_home_of(&told.tenant));
-        let since: Option<&HomeVersion> = match (self.standing(subject), own) {
-            (Some(Standing::Orphaned), _) => None,
+        let since: Option<&HomeVersion> = match (self.home_status(subject), own) {
+            (Some(HomeStatus::Orphaned), _) => None,
             (_, Some(own)) => Some(&own.at),
-            (Some(Standing::Listed { since, .. }), None) => Some(since),
+            (Some(HomeStatus::Listed { since, .. }), None) => Some(since),
             _ => None,
         };
         since.is_some_and(|since| Past::of(since, told) == Past::Known)
     }
 
-    /// The namespaces that are shared here, and for which `told` speaks.
+    /// The namespaces that are shared here and that `told` covers.
     fn governed(&self, told: &TenantTold) -> Vec<String> {
         let mut shared = self.shared_of(&told.tenant);
         shared.retain(|name| {
@@ -108,8 +115,8 @@ impl ControlMachine {
         self.topics().filter(absent).collect()
     }
 
-    /// Whether the home lists a new topic under a group id no higher than that of an absent one. Group ids only rise, so
-    /// the home was rolled back.
+    /// Whether the home lists a new topic under a group id no higher than that of an absent one. Group ids only rise,
+    /// so the home was rolled back.
     fn reissues_groups(&self, told: &TenantTold, absent: &[&Topic]) -> bool {
         let births = absent.iter().map(|topic| self.identity(topic).birth);
         let highest = births.filter(|birth| birth.region == told.at.home).map(|birth| birth.group).max();
@@ -122,7 +129,7 @@ impl ControlMachine {
         })
     }
 
-    /// Whether the same home was heard at level 2 before. A level never falls, so the home was rolled back.
+    /// Whether the same home previously sent level 2 metadata. A level never falls, so the home was rolled back.
     fn lost_its_level(&self, told: &TenantTold) -> bool {
         let changed_at = self.ledgers.get(&told.tenant).and_then(|ledger| ledger.changed_at);
         changed_at > Some(UnixMs(0)) && self.home(&told.tenant).is_some_and(|row| row.at.home == told.at.home)

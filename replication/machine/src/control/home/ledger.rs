@@ -1,5 +1,6 @@
-//! A tenant's deletion records, and what tells a restored home's versions from its lost ones. Rows are written from
-//! feature level 2 on.
+//! A tenant's deletion records, and the data that separates a restored home's versions from its lost ones.
+//!
+//! Rows are written from feature level 2 on.
 
 use meridian_model::UnixMs;
 use meridian_model::home::{Deletion, HomeVersion};
@@ -16,8 +17,8 @@ pub(in crate::control) struct Ledger {
     pub(in crate::control) tenant: String,
     /// When the home made the version that is known here. `None`: that version is to be followed once more.
     pub(super) changed_at: Option<UnixMs>,
-    /// How often that version was followed again. It is added to the `changed_at` that is passed on, so that the regions
-    /// behind this one follow it again too.
+    /// How often that version was followed again. It is added to the `changed_at` that is passed on, so that the
+    /// regions behind this one follow it again too.
     pub(super) refreshes: u64,
     /// The version that the home had when it learned that it had been rolled back.
     pub(super) restored_from: Option<HomeVersion>,
@@ -109,7 +110,7 @@ impl ControlMachine {
         }
     }
 
-    /// Whether `known` is a version of this region, as the home of a tenant, that it does not have: it was rolled back.
+    /// Whether this region is the tenant's home and lacks its own version `known`, which means that it was rolled back.
     pub fn has_lost(&self, tenant: &str, known: &HomeVersion) -> bool {
         let lost = |row: &TenantHome| row.at.home == known.home && row.at < *known;
         self.is_home_of(tenant) && self.home(tenant).is_some_and(lost)
@@ -125,7 +126,7 @@ impl ControlMachine {
     ) -> Result<ControlDone, ControlRefusal> {
         let Some(row) = self.home(tenant).filter(|_| self.has_lost(tenant, past)).cloned() else {
             return Err(ControlRefusal::conflict(format!(
-                "this region has lost no version of the tenant {tenant}"
+                "this region has not lost any metadata version of tenant {tenant}"
             )));
         };
         self.update_ledger(tenant, effects, |ledger| {

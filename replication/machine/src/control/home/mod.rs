@@ -1,7 +1,7 @@
-//! The home of a tenant's metadata: the one region that changes what is shared, and how it passes to another.
+//! A tenant's home: the one region that may change its shared metadata, and the handover of that role.
 //!
-//! Only namespaces that replicate are shared. What a tenant has beside them is each region's own, as are subscriptions,
-//! producers, nodes and links.
+//! Only namespaces that replicate are shared. A tenant's other namespaces are local to each region, as are
+//! subscriptions, producers, nodes and links.
 
 mod following;
 mod history;
@@ -19,7 +19,7 @@ use meridian_model::home::{Birth, HomeVersion};
 use meridian_model::{Region, TopicName, limits};
 use serde::{Deserialize, Serialize};
 
-pub use self::inference::Received;
+pub use self::inference::ReceivedMetadata;
 pub(super) use self::ledger::Ledger;
 pub(super) use self::revision::Revision;
 pub(super) use self::subject::Subject;
@@ -27,20 +27,21 @@ use super::row::{Stored, join_key};
 use super::{ControlChange, ControlDone, ControlMachine, ControlRefusal};
 use crate::{Effect, Table};
 
-/// What is known here of a tenant's home. A tenant that never shared anything has no row.
+/// The local record of a tenant's home. A tenant that never shared anything has no row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantHome {
     /// The tenant.
     pub tenant: String,
-    /// Whose word holds, and how much of it is here.
+    /// The home region, its epoch, and the version that was applied here.
     pub at: HomeVersion,
-    /// The last version of the home before that it knew when it took over.
+    /// The last version of the previous home that the current one knew when it took over.
     pub base: Option<HomeVersion>,
-    /// To whom it hands over. Until that one has everything, nobody makes changes.
+    /// The target of a handover in progress. No changes are accepted until it has caught up.
     pub heir: Option<Region>,
-    /// Every region with which it ever shared something: they are told also that they share nothing any more.
+    /// Every region with which the tenant ever shared something. They must also learn when nothing is shared any more.
     pub reach: BTreeSet<Region>,
-    /// What does not fit here, in words. While there is anything, the rest is tried again, and told to nobody.
+    /// The parts that could not be applied here, as stored text; see [`Self::misfit_messages`]. While there are any,
+    /// the update is retried and is not forwarded.
     pub misfits: Vec<String>,
     /// The control index of the last attempt.
     pub tried: u64,
@@ -55,22 +56,27 @@ impl Stored for TenantHome {
 }
 
 impl TenantHome {
-    /// Whether a version is news: a newer one, or the same one where not all of it fitted.
+    /// Returns `misfits` in the wording that is shown to users.
+    pub fn misfit_messages(&self) -> Vec<String> {
+        self.misfits.iter().map(|stored| super::wording::for_display(stored)).collect()
+    }
+
+    /// Whether a version should be applied: a newer one, or the same one if parts of it failed.
     fn takes(&self, at: &HomeVersion) -> bool {
         *at > self.at || (*at == self.at && !self.misfits.is_empty()) || planted!(HomeBelievesOld)
     }
 }
 
-/// How a shared namespace or topic stands with its home, where that is or was elsewhere.
+/// The status of a shared namespace or topic with respect to a home that is or was another region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
+pub enum HomeStatus {
     /// The home lists it.
     Listed {
-        /// Which topic of that name. `None`: a namespace.
+        /// The identity of the topic, or `None` for a namespace.
         birth: Option<Birth>,
-        /// How many partitions the home says. There may be more here.
+        /// The partition count according to the home. There may be more here.
         partitions: u32,
-        /// The first version of the home's reign that listed it so: homes that knew this one knew of it.
+        /// The first version of this home and epoch that listed it. Any home that knew that version knew the subject.
         since: HomeVersion,
     },
     /// It was here before the home knew of it, and is offered to it.
@@ -79,37 +85,37 @@ pub enum Standing {
     Orphaned,
 }
 
-/// A standing as kept.
+/// The row of one status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct StandingRow {
+pub(super) struct HomeStatusRow {
     pub(super) subject: Subject,
-    pub(super) standing: Standing,
+    pub(super) home_status: HomeStatus,
 }
 
-impl Stored for StandingRow {
-    const TABLE: Table = Table::Standing;
+impl Stored for HomeStatusRow {
+    const TABLE: Table = Table::HomeStatus;
 
     fn key(&self) -> Vec<u8> {
         self.subject.key()
     }
 }
 
-/// What an operator says of a tenant's home.
+/// An operator's change of a tenant's home.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HomeAct {
-    /// The present home hands over to another region, which begins once it has everything.
+pub enum HomeAction {
+    /// The current home hands over to another region, which takes over once it has caught up.
     HandTo(Region),
-    /// This region becomes the home, whatever the present one does.
+    /// This region becomes the home without the current home's cooperation.
     Promote,
 }
 
 impl ControlMachine {
-    /// What is known of every tenant that shares something.
+    /// The home of every tenant that shares something.
     pub fn homes(&self) -> impl Iterator<Item = &TenantHome> {
         self.homes.values()
     }
 
-    /// What is known of a tenant's home. `None`: it shares nothing.
+    /// A tenant's home, or `None` if it shares nothing.
     pub fn home(&self, tenant: &str) -> Option<&TenantHome> {
         self.homes.get(tenant)
     }
@@ -124,23 +130,22 @@ impl ControlMachine {
     }
 
     fn is_orphan(&self, name: &TopicName) -> bool {
-        self.standing(&Subject::topic(name)) == Some(&Standing::Orphaned) || self.is_held(name)
+        self.home_status(&Subject::topic(name)) == Some(&HomeStatus::Orphaned) || self.is_held(name)
     }
 
-    /// The home that does not know a topic, which was created here while that region became the home. `None`: it is known,
-    /// or no business of others.
+    /// If the topic is an orphan, the home region that does not know it. `None` for a known or purely local topic.
     pub fn orphaned_from(&self, name: &TopicName) -> Option<&Region> {
-        // Of most tenants nothing is said, and this is asked for each batch.
+        // This runs for each batch, and most tenants have no home.
         let home = self.home(name.tenant())?;
-        let orphaned = self.standing(&Subject::topic(name)) == Some(&Standing::Orphaned);
+        let orphaned = self.home_status(&Subject::topic(name)) == Some(&HomeStatus::Orphaned);
         orphaned.then_some(&home.at.home)
     }
 
-    fn standing(&self, subject: &Subject) -> Option<&Standing> {
-        self.standings.get(subject)
+    fn home_status(&self, subject: &Subject) -> Option<&HomeStatus> {
+        self.home_statuses.get(subject)
     }
 
-    /// The home lists it. Where it did before, in the same reign and as the same, nothing changes.
+    /// Marks a subject as listed. `since` is kept if the same home and epoch already listed the same subject.
     fn list(
         &mut self,
         subject: Subject,
@@ -148,36 +153,36 @@ impl ControlMachine {
         at: &HomeVersion,
         effects: &mut Vec<Effect>,
     ) {
-        let since = match self.standing(&subject) {
-            Some(Standing::Listed { birth: known, since, .. })
+        let since = match self.home_status(&subject) {
+            Some(HomeStatus::Listed { birth: known, since, .. })
                 if *known == birth && since.is_of_one_reign(at) =>
             {
                 since.clone()
             }
             _ => at.clone(),
         };
-        self.set_standing(subject, Standing::Listed { birth, partitions, since }, effects);
+        self.set_home_status(subject, HomeStatus::Listed { birth, partitions, since }, effects);
     }
 
-    fn set_standing(&mut self, subject: Subject, standing: Standing, effects: &mut Vec<Effect>) {
-        if self.standing(&subject) != Some(&standing) {
-            let row = StandingRow { subject, standing };
+    fn set_home_status(&mut self, subject: Subject, home_status: HomeStatus, effects: &mut Vec<Effect>) {
+        if self.home_status(&subject) != Some(&home_status) {
+            let row = HomeStatusRow { subject, home_status };
             effects.push(row.put());
-            self.standings.insert(row.subject, row.standing);
+            self.home_statuses.insert(row.subject, row.home_status);
         }
     }
 
-    /// The subject is gone, or is this region's own again.
-    pub(super) fn forget_standing(&mut self, subject: Subject, effects: &mut Vec<Effect>) {
-        if let Some(standing) = self.standings.remove(&subject) {
-            effects.push(StandingRow { subject, standing }.delete());
+    /// Removes the status of a subject that was deleted or became local.
+    pub(super) fn forget_home_status(&mut self, subject: Subject, effects: &mut Vec<Effect>) {
+        if let Some(home_status) = self.home_statuses.remove(&subject) {
+            effects.push(HomeStatusRow { subject, home_status }.delete());
         }
     }
 
     fn put_home(&mut self, row: TenantHome, effects: &mut Vec<Effect>) {
         effects.push(row.put());
         self.homes.insert(row.tenant.clone(), row);
-        // Of tenants that were deleted as much is remembered, so that other regions hear of it.
+        // Rows of deleted tenants are kept, up to a limit, so that other regions learn of the deletion.
         if self.homes.len() > 2 * self.bounds.tenants_max {
             let gone = self.homes.values().filter(|row| !self.tenants.contains_key(&row.tenant));
             if let Some(oldest) = gone.min_by_key(|row| row.at.version).cloned() {
@@ -205,7 +210,7 @@ impl ControlMachine {
             .collect()
     }
 
-    /// Makes a change, unless it is another region's to make.
+    /// Applies a change, unless only another region may make it.
     pub(super) fn change_at_home(
         &mut self,
         change: &ControlChange,
@@ -227,7 +232,7 @@ impl ControlMachine {
             self.stamp_settings(&Subject::namespace(tenant, namespace), effects);
         }
         if shared && !stays_shared {
-            self.forget_standings_of(tenant, namespace, effects);
+            self.forget_home_statuses_of(tenant, namespace, effects);
         }
         if shared || stays_shared {
             self.changed_at_home(tenant, effects);
@@ -235,7 +240,7 @@ impl ControlMachine {
         Ok(done)
     }
 
-    /// Repeating in each region what the home said is no mistake.
+    /// Whether the change only repeats the home's settings, which is allowed in any region.
     fn says_already(&self, change: &ControlChange) -> bool {
         let ControlChange::SetNamespaceRegions { tenant, namespace, regions, allowed, .. } = change else {
             return false;
@@ -257,8 +262,9 @@ impl ControlMachine {
             ControlChange::DeleteNamespace { .. } => (None, true),
             _ => (None, false),
         };
-        // What the home does not know can be taken back.
-        let orphaned = self.standing(&Subject::namespace(tenant, namespace)) == Some(&Standing::Orphaned);
+        // A namespace that the home does not know may be unshared or deleted locally.
+        let orphaned =
+            self.home_status(&Subject::namespace(tenant, namespace)) == Some(&HomeStatus::Orphaned);
         let present = self.namespace_regions(tenant, namespace).map(|said| &said.regions);
         let present = present.filter(|_| !(orphaned && gives_up));
         let mut sets = asked.into_iter().chain(present);
@@ -275,7 +281,7 @@ impl ControlMachine {
         }
     }
 
-    /// Something shared was changed here, which is its home, or becomes it with the first thing that is shared.
+    /// Advances the version after a local change to shared metadata. The first such change makes this region the home.
     fn changed_at_home(&mut self, tenant: &str, effects: &mut Vec<Effect>) {
         let Some(here) = self.region.clone() else { return };
         let version = self.next_version(tenant);
@@ -306,7 +312,7 @@ impl ControlMachine {
         self.core.applied_index.max(last.saturating_add(1))
     }
 
-    /// Regions that share something now are remembered.
+    /// Adds the regions that currently share something to `reach`.
     fn extend_reach(&self, row: &mut TenantHome) {
         let mut present = BTreeSet::new();
         for namespace in self.shared_of(&row.tenant) {
@@ -325,7 +331,7 @@ impl ControlMachine {
     pub(super) fn act_on_home(
         &mut self,
         tenant: &str,
-        act: &HomeAct,
+        act: &HomeAction,
         effects: &mut Vec<Effect>,
     ) -> Result<ControlDone, ControlRefusal> {
         let here = self.here()?.clone();
@@ -333,15 +339,15 @@ impl ControlMachine {
             return Err(ControlRefusal::not_found(super::tenant::tenant_resource(tenant)));
         }
         match act {
-            HomeAct::HandTo(heir) => self.hand_over(&here, tenant, heir, effects)?,
-            HomeAct::Promote if self.shared_of(tenant).is_empty() => {
+            HomeAction::HandTo(heir) => self.hand_over(&here, tenant, heir, effects)?,
+            HomeAction::Promote if self.shared_of(tenant).is_empty() => {
                 return Err(ControlRefusal::conflict(
                     "the tenant shares no namespace here: there is nothing to decide",
                 ));
             }
-            HomeAct::Promote => {
+            HomeAction::Promote => {
                 let known = self.homes.get(tenant).cloned();
-                // Whoever was to take over may have begun under the next epoch.
+                // The heir of a handover may already have begun the next epoch.
                 let steps = if known.as_ref().is_some_and(|row| row.heir.is_some()) { 2 } else { 1 };
                 let epoch = known.as_ref().map_or(0, |row| row.at.epoch) + steps;
                 self.begin_home(tenant, &here, epoch, effects);
@@ -385,17 +391,17 @@ impl ControlMachine {
         Ok(())
     }
 
-    /// This region is the home from now on, with what it has.
+    /// Makes this region the home, with its current state.
     fn begin_home(&mut self, tenant: &str, here: &Region, epoch: u64, effects: &mut Vec<Effect>) {
         let known = self.homes.get(tenant).cloned();
-        // It knows all that is offered. Of orphans an operator still decides, topic by topic.
-        let own = |(subject, standing): &(&Subject, &Standing)| {
-            let orphaned = subject.topic.is_empty() && **standing == Standing::Orphaned;
-            subject.tenant == tenant && (orphaned || **standing == Standing::Offered)
+        // As the home it knows everything that it offered. An operator still decides about each orphaned topic.
+        let own = |(subject, home_status): &(&Subject, &HomeStatus)| {
+            let orphaned = subject.topic.is_empty() && **home_status == HomeStatus::Orphaned;
+            subject.tenant == tenant && (orphaned || **home_status == HomeStatus::Offered)
         };
         let own: Vec<Subject> =
-            self.standings.iter().filter(own).map(|(subject, _)| subject.clone()).collect();
-        own.into_iter().for_each(|subject| self.forget_standing(subject, effects));
+            self.home_statuses.iter().filter(own).map(|(subject, _)| subject.clone()).collect();
+        own.into_iter().for_each(|subject| self.forget_home_status(subject, effects));
         // A home that was rolled back does not know all versions below its present one.
         let base = self.restored_from(tenant).or(known.as_ref().map(|row| &row.at)).cloned();
         let now = self.core.last_stamp;
@@ -416,7 +422,7 @@ impl ControlMachine {
     }
 }
 
-/// Whether a set names a region beside this one.
+/// Whether a set includes a region other than this one.
 fn names_other(set: &meridian_model::RegionSet, here: &Region) -> bool {
     match set {
         meridian_model::RegionSet::Everywhere => true,

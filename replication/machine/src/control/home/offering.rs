@@ -1,4 +1,4 @@
-//! Taking what another region has and the home does not know; and what an operator decides of orphans.
+//! Accepts offers of namespaces and topics that the home does not know, and adopts or deletes orphans.
 
 use meridian_model::home::{
     NamespaceRevision, NamespaceTold, TenantOffer, TopicIdentity, TopicRevision, TopicTold,
@@ -6,11 +6,11 @@ use meridian_model::home::{
 use meridian_model::{Region, TopicName};
 
 use super::super::{ControlDone, ControlMachine, ControlRefusal};
-use super::{Revision, Standing, Subject};
+use super::{HomeStatus, Revision, Subject};
 use crate::Effect;
 
 impl ControlMachine {
-    /// Takes what fits of an offer: the home as its own, any other region to offer it on.
+    /// Applies as much of an offer as possible. The home adopts it; any other region passes it on.
     pub(in crate::control) fn take_offer(
         &mut self,
         from: &Region,
@@ -20,7 +20,11 @@ impl ControlMachine {
     ) -> Result<ControlDone, ControlRefusal> {
         self.here()?;
         if !self.is_current(from, offer) {
-            return Err(ControlRefusal::conflict("the offer is not of today, or not for this region"));
+            let why = format!(
+                "the offer of {from} for tenant {} is stale or meant for another region",
+                offer.tenant
+            );
+            return Err(ControlRefusal::conflict(why));
         }
         let own = self.is_home_of(&offer.tenant);
         for (at, namespace) in offer.namespaces.iter().enumerate() {
@@ -34,7 +38,7 @@ impl ControlMachine {
             for (position, topic) in namespace.topics.iter().enumerate() {
                 let revision = revision.and_then(|of| of.topics.get(position)).copied().unwrap_or_default();
                 if let Ok(name) = TopicName::new(&offer.tenant, &namespace.namespace, &topic.topic) {
-                    // What does not fit stays offered, and is seen where it is.
+                    // A topic that cannot be created stays offered, and is visible in the region that has it.
                     drop(self.take_topic(own, &name, (topic, revision), drawn, effects));
                 }
             }
@@ -105,7 +109,7 @@ impl ControlMachine {
         self.set_namespace_regions((tenant, name), (&regions, &offered.allowed), None, effects)?;
         self.follow_policy(tenant, offered, effects)?;
         if !own {
-            self.set_standing(Subject::namespace(tenant, name), Standing::Offered, effects);
+            self.set_home_status(Subject::namespace(tenant, name), HomeStatus::Offered, effects);
         }
         Ok(())
     }
@@ -115,7 +119,7 @@ impl ControlMachine {
         own: bool,
         name: &TopicName,
         (offered, revision): (&TopicTold, TopicRevision),
-        (copies, seed): (u32, u128),
+        (replica_count, seed): (u32, u128),
         effects: &mut Vec<Effect>,
     ) -> Result<(), ControlRefusal> {
         let TopicTold { partitions, retention, delivery, .. } = *offered;
@@ -132,7 +136,7 @@ impl ControlMachine {
                 _ => Ok(()),
             };
         }
-        self.create_topic(name, partitions, copies, retention, seed, effects)?;
+        self.create_topic(name, partitions, replica_count, retention, seed, effects)?;
         // The topic keeps its identity, so that regions which have it as an orphan recognize it.
         let minted = self.topic(name).filter(|_| own).and_then(|created| self.local_identity(created).id);
         let identity = TopicIdentity { birth: offered.birth.clone(), id: revision.id.or(minted) };
@@ -141,12 +145,12 @@ impl ControlMachine {
             self.configure_topic(name, retention, delivery, None, effects)?;
         }
         if !own {
-            self.set_standing(Subject::topic(name), Standing::Offered, effects);
+            self.set_home_status(Subject::topic(name), HomeStatus::Offered, effects);
         }
         Ok(())
     }
 
-    /// An operator says what becomes of a topic that its home does not know.
+    /// Adopts or deletes an orphaned topic, as an operator decided.
     pub(in crate::control) fn settle_orphan(
         &mut self,
         name: &TopicName,
@@ -168,11 +172,11 @@ impl ControlMachine {
         }
         self.pin_identities(name.tenant(), name.namespace(), effects);
         let namespace = Subject::namespace(name.tenant(), name.namespace());
-        let orphaned = self.standing(&namespace) == Some(&Standing::Orphaned);
+        let orphaned = self.home_status(&namespace) == Some(&HomeStatus::Orphaned);
         for subject in [Some(subject), orphaned.then_some(namespace)].into_iter().flatten() {
             match own {
-                true => self.forget_standing(subject, effects),
-                false => self.set_standing(subject, Standing::Offered, effects),
+                true => self.forget_home_status(subject, effects),
+                false => self.set_home_status(subject, HomeStatus::Offered, effects),
             }
         }
         if own {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::ControlMachine;
 use super::super::row::Stored;
-use super::{Standing, Subject};
+use super::{HomeStatus, Subject};
 use crate::{Effect, Table};
 
 /// Which incarnation a shared topic is, and how old the settings of a topic or a namespace are.
@@ -44,16 +44,16 @@ impl ControlMachine {
         if let Some(stored) = self.revisions.get(&subject).and_then(|row| row.identity.as_ref()) {
             return stored.clone();
         }
-        match self.standing(&subject) {
-            Some(Standing::Listed { birth: Some(birth), .. }) => {
+        match self.home_status(&subject) {
+            Some(HomeStatus::Listed { birth: Some(birth), .. }) => {
                 TopicIdentity { birth: birth.clone(), id: None }
             }
             _ => self.local_identity(topic),
         }
     }
 
-    /// How this region names a topic to others. `None` where no home decides on its namespace: there each region creates
-    /// the topic for itself, and the name is all that they share.
+    /// The identity with which this region names a topic to others. `None` if no home governs its namespace: each
+    /// region then creates the topic itself, and they share only the name.
     pub fn claim(&self, topic: &Topic) -> Option<TopicClaim> {
         let at = &self.home(topic.name.tenant())?.at;
         let said = self.namespace_regions(topic.name.tenant(), topic.name.namespace())?;
@@ -61,7 +61,8 @@ impl ControlMachine {
         said.regions.contains(&at.home).then(claim)
     }
 
-    /// Whether the topic of this name here is not the one that another region means. Without a claim it is.
+    /// Whether the local topic of this name differs from the one that another region claims. Without a claim, it does
+    /// not.
     pub fn is_other_topic(&self, name: &TopicName, claimed: Option<&TopicClaim>) -> bool {
         let own = self.topic(name).and_then(|topic| self.claim(topic));
         own.zip(claimed).is_some_and(|(own, claimed)| own.contradicts(claimed))
@@ -106,21 +107,21 @@ impl ControlMachine {
         }
     }
 
-    /// The topic or namespace is gone.
+    /// Removes the revision of a deleted topic or namespace.
     pub(in crate::control) fn forget_revision(&mut self, subject: &Subject, effects: &mut Vec<Effect>) {
         if let Some(row) = self.revisions.remove(subject) {
             effects.push(row.delete());
         }
     }
 
-    /// An operator changed the settings of something shared.
+    /// Records the time at which an operator changed shared settings.
     pub(super) fn stamp_settings(&mut self, subject: &Subject, effects: &mut Vec<Effect>) {
         let known = self.revision(subject);
         let settings_at = self.core.last_stamp.max(UnixMs(known.settings_at.0.saturating_add(1)));
         self.put_revision(Revision { settings_at, ahead: false, ..known }, effects);
     }
 
-    /// Stores the identities of a namespace's topics, so that they do not change with the topics' standings.
+    /// Stores the identities of a namespace's topics, so that they do not change with the topics' home statuses.
     pub(super) fn pin_identities(&mut self, tenant: &str, namespace: &str, effects: &mut Vec<Effect>) {
         self.assign_identities((tenant, namespace), Self::identity, effects);
     }

@@ -1,5 +1,7 @@
-//! Merges settings that a rolled-back or replaced home lists with newer ones. Retention, expiry and the backlog policy
-//! remove messages, so an older value never replaces a newer one that keeps more.
+//! Merges the settings that a rolled-back or replaced home lists with newer local ones.
+//!
+//! Retention, expiry and the backlog policy remove messages, so an older value never replaces a newer one that keeps
+//! more.
 
 use meridian_model::TopicName;
 use meridian_model::home::{NamespaceTold, TopicTold};

@@ -1,4 +1,4 @@
-//! What a standing is of, and what a change is about.
+//! Identifies the namespace or topic that a home status or a change refers to.
 
 use meridian_model::TopicName;
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ impl Subject {
     }
 }
 
-/// The tenant and the namespace whose shared metadata a change is about. `None`: what it changes is this region's own.
+/// The tenant and namespace whose shared metadata a change affects. `None` if it affects only local state.
 pub(super) fn changed_by(change: &ControlChange) -> Option<(&str, &str)> {
     match change {
         ControlChange::CreateTopic { name, .. }

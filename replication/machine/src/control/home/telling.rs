@@ -1,4 +1,4 @@
-//! What this region tells others of tenants, and what it asks them. Nothing here changes anything.
+//! Builds the tenant metadata messages that this region sends to others, without changing any state.
 
 use meridian_model::feature::{Feature, FeatureLevel};
 use meridian_model::home::{
@@ -10,12 +10,12 @@ use meridian_model::topology::Topic;
 use meridian_model::{Region, RegionSet, TopicName, UnixMs, limits};
 
 use super::super::ControlMachine;
-use super::{Standing, Subject, TenantHome};
+use super::{HomeStatus, Subject, TenantHome};
 
 impl ControlMachine {
-    /// Who tells a region what a home says: whoever ships the home's messages there. Where the home ships none, the
-    /// region by which its own messages go to the home.
-    pub(super) fn teller<'a>(&'a self, home: &'a Region, to: &'a Region) -> Option<&'a Region> {
+    /// The region from which `to` receives a home's metadata: its upstream for the home's messages or, if there is
+    /// none, its first hop towards the home.
+    pub(super) fn metadata_source<'a>(&'a self, home: &'a Region, to: &'a Region) -> Option<&'a Region> {
         if home == to {
             return None;
         }
@@ -27,18 +27,18 @@ impl ControlMachine {
         self.upstream(home, to).or_else(back)
     }
 
-    /// Whether this region tells another one what a tenant's home says, over a link at `level`. At level 1 the listing of
-    /// a home that was rolled back would delete what it lacks, so it is withheld until that home is promoted.
+    /// Whether this region sends a tenant's metadata to `to` over a link at `level`. At level 1 the listing of a
+    /// rolled-back home would delete what it lacks, so it is withheld until that home is promoted.
     fn tells(&self, row: &TenantHome, to: &Region, level: FeatureLevel) -> bool {
         if !level.allows(Feature::TopicIds) && self.restored_from(&row.tenant).is_some() {
             return false;
         }
         let here = self.region();
         let whole = row.misfits.is_empty() || planted!(HomeTellsHalf);
-        here == self.teller(&row.at.home, to) && whole && row.reach.contains(to)
+        here == self.metadata_source(&row.at.home, to) && whole && row.reach.contains(to)
     }
 
-    /// How much is known here of each tenant that another region shares, and hears of from this one.
+    /// The local version of each tenant whose metadata this region sends to `to`.
     pub fn digests(&self, to: &Region, level: FeatureLevel) -> Vec<TenantDigest> {
         let digest = |row: &TenantHome| TenantDigest {
             tenant: row.tenant.clone(),
@@ -48,13 +48,13 @@ impl ControlMachine {
         self.homes().filter(|row| self.tells(row, to, level)).map(digest).collect()
     }
 
-    /// Of which tenants another region knows more than this one. What did not fit is asked for again once anything has
-    /// changed here. Over a link at level 2, a digest that is behind is answered with the version known here.
+    /// Builds requests for the tenants of which `from` has a newer version. An update with misfits is requested again
+    /// after any local change. Over a link at level 2, a digest that is behind is answered with the local version.
     pub fn asks(&self, from: &Region, digests: &[TenantDigest], level: FeatureLevel) -> Vec<TenantAsk> {
         let Some(here) = self.region() else { return Vec::new() };
         let news = |digest: &TenantDigest| {
             let known = self.home(&digest.tenant);
-            self.teller(&digest.at.home, here) == Some(from)
+            self.metadata_source(&digest.at.home, here) == Some(from)
                 && known.is_none_or(|row| {
                     let retries = row.at != digest.at || row.tried < self.last_applied().index;
                     (row.takes(&digest.at) && retries) || self.is_refresh(row, &digest.at, digest.changed_at)
@@ -70,8 +70,8 @@ impl ControlMachine {
         digests.iter().filter_map(ask).collect()
     }
 
-    /// What a region may know of a tenant, with its history if the link's level allows. `None`: nothing, not from here, or
-    /// less than the region knows.
+    /// The part of a tenant's metadata that `to` may see, with its history if the link's level allows. `None` if this
+    /// region has none, is not the source for `to`, or has an older version than `to`.
     pub fn tell(
         &self,
         to: &Region,
@@ -85,8 +85,8 @@ impl ControlMachine {
         let (home, own) = (&row.at.home, self.region() == Some(&row.at.home));
         let of_it = self.all_namespace_regions().filter(|(tenant, _, _)| *tenant == ask.tenant);
         let told = of_it.filter(|(tenant, name, said)| {
-            let standing = self.standing(&Subject::namespace(tenant, name));
-            [home, to].into_iter().all(|region| said.regions.contains(region)) && is_listed(own, standing)
+            let home_status = self.home_status(&Subject::namespace(tenant, name));
+            [home, to].into_iter().all(|region| said.regions.contains(region)) && is_listed(own, home_status)
         });
         let told = told.map(|(tenant, name, said)| {
             let topics = self.live_topics(tenant, name).filter_map(|topic| self.topic_told(own, topic));
@@ -106,7 +106,7 @@ impl ControlMachine {
         Some((told, history))
     }
 
-    /// With the deletions in the namespaces that the told region shares, or is about to.
+    /// Includes the deletions in the namespaces that the receiving region shares or is about to share.
     fn history(&self, row: &TenantHome, told: &TenantTold) -> TenantHistory {
         let concerns = |deletion: &&Deletion| {
             told.asked.contains(&deletion.namespace)
@@ -127,7 +127,7 @@ impl ControlMachine {
         namespace: &'a str,
     ) -> impl Iterator<Item = &'a Topic> {
         let of_it = move |name: &TopicName| (name.tenant(), name.namespace()) == (tenant, namespace);
-        // No name comes before this one.
+        // No valid name sorts before this one.
         let first = TopicName::new(tenant, namespace, "0").ok();
         let topics = first.map(|first| self.topics.range(first..)).into_iter().flatten();
         topics
@@ -136,7 +136,7 @@ impl ControlMachine {
             .filter(|topic| !topic.deleting)
     }
 
-    /// A namespace as it is here, with these of its topics.
+    /// Describes a local namespace with the given topics.
     pub(super) fn namespace_told(
         &self,
         (tenant, namespace): (&str, &str),
@@ -154,21 +154,22 @@ impl ControlMachine {
         }
     }
 
-    /// A topic as the home lists it. `None`: it does not.
+    /// Describes a topic as the home lists it, or returns `None` if the home does not.
     fn topic_told(&self, own: bool, topic: &Topic) -> Option<TopicTold> {
-        let standing = self.standing(&Subject::topic(&topic.name)).filter(|_| !planted!(HomeTellsStrays));
-        if !is_listed(own, standing) && !planted!(HomeTellsStrays) {
+        let home_status =
+            self.home_status(&Subject::topic(&topic.name)).filter(|_| !planted!(HomeTellsStrays));
+        if !is_listed(own, home_status) && !planted!(HomeTellsStrays) {
             return None;
         }
-        let partitions = match standing {
+        let partitions = match home_status {
             // A held topic is passed on as it is, so that the next region keeps it too.
-            Some(Standing::Listed { partitions: partitions @ 1.., .. }) if !own => *partitions,
+            Some(HomeStatus::Listed { partitions: partitions @ 1.., .. }) if !own => *partitions,
             _ => topic.partitions.len() as u32,
         };
         Some(TopicTold { partitions, ..self.describe(topic) })
     }
 
-    /// A topic as it is here.
+    /// Describes a topic as it is here.
     pub(super) fn describe(&self, topic: &Topic) -> TopicTold {
         TopicTold {
             topic: topic.name.topic().to_owned(),
@@ -179,12 +180,14 @@ impl ControlMachine {
         }
     }
 
-    /// What the home of a tenant does not know, for the region by which it can be told. Revisions go with it if the
-    /// link's level allows.
+    /// Builds offers of what each tenant's home does not know, if `to` is the next hop towards that home. Revisions are
+    /// included if the link's level allows.
     pub fn offers(&self, to: &Region, level: FeatureLevel) -> Vec<(TenantOffer, Vec<NamespaceRevision>)> {
         let Some(here) = self.region() else { return Vec::new() };
         let heard = |row: &&TenantHome| {
-            row.misfits.is_empty() && row.heir.is_none() && self.teller(&row.at.home, here) == Some(to)
+            row.misfits.is_empty()
+                && row.heir.is_none()
+                && self.metadata_source(&row.at.home, here) == Some(to)
         };
         let offer = |row: &TenantHome| {
             let offer = self.offer(row, to)?;
@@ -200,7 +203,7 @@ impl ControlMachine {
         let mut room = limits::HOME_OFFERS_MAX;
         let mut namespaces = Vec::new();
         for (_, name, said) in self.all_namespace_regions().filter(|(of, _, _)| *of == tenant) {
-            let standing = self.standing(&Subject::namespace(tenant, name));
+            let home_status = self.home_status(&Subject::namespace(tenant, name));
             let meant = [home, to].into_iter().all(|region| said.regions.contains(region));
             if !meant {
                 continue;
@@ -209,9 +212,9 @@ impl ControlMachine {
             let offered = self.live_topics(tenant, name).filter(|topic| self.is_offered(topic)).take(room);
             let topics: Vec<TopicTold> = offered.map(|topic| self.describe(topic)).collect();
             room -= topics.len();
-            let listed = matches!(standing, Some(Standing::Listed { .. }));
+            let listed = matches!(home_status, Some(HomeStatus::Listed { .. }));
             let ahead = listed && self.revision(&Subject::namespace(tenant, name)).ahead;
-            if !topics.is_empty() || standing == Some(&Standing::Offered) || ahead {
+            if !topics.is_empty() || home_status == Some(&HomeStatus::Offered) || ahead {
                 namespaces.push(self.namespace_told((tenant, name), said, topics));
             }
         }
@@ -222,17 +225,17 @@ impl ControlMachine {
     /// Whether the home should know of a topic, or of partitions or newer settings that it has here.
     fn is_offered(&self, topic: &Topic) -> bool {
         let subject = Subject::topic(&topic.name);
-        match self.standing(&subject) {
-            Some(Standing::Offered) => true,
-            Some(Standing::Listed { partitions: 0, .. } | Standing::Orphaned) | None => false,
-            Some(Standing::Listed { partitions, .. }) => {
+        match self.home_status(&subject) {
+            Some(HomeStatus::Offered) => true,
+            Some(HomeStatus::Listed { partitions: 0, .. } | HomeStatus::Orphaned) | None => false,
+            Some(HomeStatus::Listed { partitions, .. }) => {
                 topic.partitions.len() as u32 > *partitions
                     || self.revisions.get(&subject).is_some_and(|it| it.ahead)
             }
         }
     }
 
-    /// Whether an offer is one for this region, and of today. What it holds is decided when it is taken.
+    /// Whether an offer is current, is meant for this region, and has something new. It is validated when applied.
     pub fn wants(&self, from: &Region, offer: &TenantOffer, revisions: &[NamespaceRevision]) -> bool {
         let missing = |namespace: &NamespaceTold, topic: &TopicTold| {
             let name = TopicName::new(&offer.tenant, &namespace.namespace, &topic.topic);
@@ -259,16 +262,16 @@ impl ControlMachine {
             && (offer.namespaces.iter().any(news) || offer.namespaces.iter().zip(revisions).any(newer))
     }
 
-    /// Whether whoever offers knows all that is known here, and hears of the home from here.
+    /// Whether the sender has the same version as this region, and receives the home's metadata from here.
     pub(super) fn is_current(&self, from: &Region, offer: &TenantOffer) -> bool {
         let known = self.home(&offer.tenant).filter(|row| row.heir.is_none() && row.misfits.is_empty());
         known.is_some_and(|row| {
             (row.at == offer.at || planted!(HomeTakesOldOffers))
-                && self.teller(&row.at.home, from) == self.region()
+                && self.metadata_source(&row.at.home, from) == self.region()
         })
     }
 
-    /// Of the regions that a namespace names, those with which this one exchanges messages at all.
+    /// Those of a namespace's regions with which this region exchanges messages.
     pub(super) fn within_reach(&self, regions: &RegionSet) -> RegionSet {
         let RegionSet::Only(named) = regions else { return regions.clone() };
         let Some(here) = self.region() else { return regions.clone() };
@@ -279,11 +282,11 @@ impl ControlMachine {
     }
 }
 
-/// Whether something is part of what the home says.
-fn is_listed(own: bool, standing: Option<&Standing>) -> bool {
-    match standing {
-        Some(Standing::Listed { .. }) => true,
-        Some(Standing::Offered | Standing::Orphaned) => false,
+/// Whether a subject is part of the home's listing.
+fn is_listed(own: bool, home_status: Option<&HomeStatus>) -> bool {
+    match home_status {
+        Some(HomeStatus::Listed { .. }) => true,
+        Some(HomeStatus::Offered | HomeStatus::Orphaned) => false,
         None => own,
     }
 }

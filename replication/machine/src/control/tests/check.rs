@@ -8,9 +8,9 @@ use super::SMALL;
 use super::coverage::{Coverage, Met};
 use super::model::Model;
 use super::operation::{self, Dice};
-use crate::control::balance::Placed;
+use crate::control::balance::PartitionPlacement;
 use crate::control::{ControlChange, ControlCommand, ControlMachine};
-use crate::{At, Command, Effect, Row, Table};
+use crate::{Command, Effect, EntryId, Row, Table};
 
 type Disk = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
@@ -23,7 +23,7 @@ pub(super) fn run(tape: &[u128], met: &mut Coverage) -> Result<(), String> {
         log_from: 0,
     };
     for (cell, index) in tape.iter().zip(1..) {
-        let at = At { term: 1 + index / 20, index };
+        let at = EntryId { term: 1 + index / 20, index };
         let bytes = cell.to_le_bytes();
         let mut dice = Dice::of(&bytes);
         let command = operation::command(&mut dice, &run.model, met);
@@ -48,7 +48,12 @@ struct Run {
 }
 
 impl Run {
-    fn step(&mut self, at: At, command: Option<ControlCommand>, met: &mut Coverage) -> Result<(), String> {
+    fn step(
+        &mut self,
+        at: EntryId,
+        command: Option<ControlCommand>,
+        met: &mut Coverage,
+    ) -> Result<(), String> {
         let mut effects = Vec::new();
         let Some(command) = command else {
             self.model.skip(at);
@@ -79,7 +84,7 @@ impl Run {
     }
 
     /// Writes the effects of one entry, and refuses what no entry, or no refused one, should do.
-    fn write(&mut self, at: At, effects: Vec<Effect>, refused: bool) -> Result<(), String> {
+    fn write(&mut self, at: EntryId, effects: Vec<Effect>, refused: bool) -> Result<(), String> {
         let scalars = |table: Table| matches!(table, Table::Core | Table::Request);
         for effect in effects {
             match effect {
@@ -139,14 +144,14 @@ impl Run {
     fn compare_board(&self) -> Result<(), String> {
         let (machine, model) = (&self.machine, &self.model);
         let live = model.topics.values().filter(|topic| !topic.deleting);
-        let board = live.flat_map(|topic| &topic.partitions).map(|placement| Placed {
+        let board = live.flat_map(|topic| &topic.partitions).map(|placement| PartitionPlacement {
             group: placement.group,
             nodes: placement.replicas.iter().map(|copy| copy.node).collect(),
             leader: placement.preferred_leader,
             leaving: model.moving_of(placement.group.0).map(|moving| moving.old.node).collect(),
         });
         ensure(board.eq(machine.board()), || format!("board differs: {machine:?}"))?;
-        let carried = |n| machine.carries(NodeId(n)) == model.copies_on(n) + model.copies_leaving(n);
+        let carried = |n| machine.carries(NodeId(n)) == model.replicas_on(n) + model.replicas_leaving(n);
         ensure((0..=NODES_ASKED).all(carried), || format!("copies differ: {machine:?}"))?;
         let known = |n| machine.leaving(GroupId(n)).eq(model.moving_of(n).map(|moving| &moving.old));
         ensure((0..=model.next_group).all(known), || format!("moves differ: {machine:?}"))?;
@@ -154,8 +159,8 @@ impl Run {
             return Err(format!("misplaced: {misplaced}"));
         }
         let rows = |table| self.disk.keys().filter(|(of, _)| *of == table).count();
-        let duties = model.draining.len() + model.leaving.len() + model.gone.len();
-        let kept = (rows(Table::NodeDuty), rows(Table::Move)) == (duties, model.moving.len());
+        let node_states = model.draining.len() + model.leaving.len() + model.gone.len();
+        let kept = (rows(Table::NodeState), rows(Table::Move)) == (node_states, model.moving.len());
         ensure(kept, || format!("rows of nodes or moves differ: {machine:?}"))
     }
 
@@ -226,7 +231,7 @@ impl Run {
                 same("a group", named == Some((&topic.name, number)))?;
             }
         }
-        same("duties", (0..=NODES_ASKED).all(|n| machine.duty(NodeId(n)) == model.duty(n)))?;
+        same("node states", (0..=NODES_ASKED).all(|n| machine.node_state(NodeId(n)) == model.node_state(n)))?;
         let leaving = machine.all_leaving().map(|(group, copy)| (group.0, *copy));
         same("moves", leaving.eq(model.moving.iter().map(|((group, _), moving)| (*group, moving.old))))?;
         let producers = model.topics.keys().flat_map(|topic| machine.producers_of(topic));

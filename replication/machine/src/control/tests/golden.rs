@@ -1,5 +1,7 @@
-//! Version 1 of every row and every command of the control group, byte by byte. A change here needs a new
-//! version: older data must stay readable, and replicas of one feature level hold the same rows.
+//! Pins the bytes of version 1 of every control row and command.
+//!
+//! A change here needs a new version: older data must stay readable, and replicas of one feature level must hold the
+//! same rows.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -11,12 +13,13 @@ use meridian_model::subscription::{Backoff, SubscriptionKind, SubscriptionRules}
 use meridian_model::topology::{DeliveryPolicy, Retention};
 use meridian_model::{GroupId, NodeId, Offset, ReplicaId, UnixMs};
 
+use super::fencing::{fence, recovered};
 use super::idling::idling;
 use super::linking::{link, name_region, put, region, route, set};
 use super::sharing::{born_in, share};
 use super::subscribing::subscribe;
 use super::{Cluster, create, delete, finish, form, node, open, topic};
-use crate::control::{BeginAt, ControlChange, ControlCommand, Duty, SubscriptionSettings};
+use crate::control::{BeginAt, ControlChange, ControlCommand, NodeState, SubscriptionSettings};
 use crate::{Command, Table};
 
 pub(super) fn hex(bytes: &[u8]) -> String {
@@ -66,9 +69,9 @@ fn changes() -> Vec<ControlChange> {
         finish("t"),
         open("t", "p", "r"),
         ControlChange::TrimLog { closed: 300 },
-        ControlChange::SetDuty { node: NodeId(300), duty: Duty::Leaving },
+        ControlChange::SetNodeState { node: NodeId(300), node_state: NodeState::Leaving },
         ControlChange::ForgetNode { node: NodeId(300) },
-        ControlChange::MoveCopy { group: GroupId(300), from: NodeId(3), to: NodeId(4) },
+        ControlChange::MoveReplica { group: GroupId(300), from: NodeId(3), to: NodeId(4) },
         ControlChange::FinishMove { group: GroupId(300), replica: ReplicaId(301) },
         ControlChange::PreferLeader { group: GroupId(300), node: NodeId(4) },
         ControlChange::CreateSubscription {
@@ -239,9 +242,9 @@ fn each_row_is_written_and_read_as_in_version_1() {
 
 /// Of nodes that do not simply serve, one in each way; and of a copy on its way out.
 const MOVED_ROWS: [(Table, &str, &str); 4] = [
-    (Table::NodeDuty, "0000000000000003", "010301"),
-    (Table::NodeDuty, "0000000000000004", "010402"),
-    (Table::NodeDuty, "0000000000000005", "01050300000000000000000000000000000069"),
+    (Table::NodeState, "0000000000000003", "010301"),
+    (Table::NodeState, "0000000000000004", "010402"),
+    (Table::NodeState, "0000000000000005", "01050300000000000000000000000000000069"),
     (Table::Move, "00000000000000010000000000000002", "0101020100000000000000000000000000000065"),
 ];
 
@@ -254,9 +257,9 @@ fn moved() -> Cluster {
     for number in 2..=5 {
         cluster.ok(ControlChange::RegisterNode { record: node(number, 100 + u128::from(number)) });
     }
-    cluster.ok(ControlChange::MoveCopy { group: GroupId(1), from: NodeId(1), to: NodeId(2) });
-    for (number, duty) in [(3, Duty::Draining), (4, Duty::Leaving), (5, Duty::Leaving)] {
-        cluster.ok(ControlChange::SetDuty { node: NodeId(number), duty });
+    cluster.ok(ControlChange::MoveReplica { group: GroupId(1), from: NodeId(1), to: NodeId(2) });
+    for (number, node_state) in [(3, NodeState::Draining), (4, NodeState::Leaving), (5, NodeState::Leaving)] {
+        cluster.ok(ControlChange::SetNodeState { node: NodeId(number), node_state });
     }
     cluster.ok(ControlChange::ForgetNode { node: NodeId(5) });
     cluster
@@ -265,7 +268,7 @@ fn moved() -> Cluster {
 #[test]
 fn each_row_of_nodes_and_moves_is_written_and_read_as_in_version_1() {
     let mut moved = moved();
-    let of_moves = |table: &Table| matches!(table, Table::NodeDuty | Table::Move);
+    let of_moves = |table: &Table| matches!(table, Table::NodeState | Table::Move);
     let row = |((table, key), value): (&(Table, Vec<u8>), &Vec<u8>)| (*table, hex(key), hex(value));
     let all: Vec<_> = moved.disk.iter().filter(|((table, _), _)| of_moves(table)).map(row).collect();
     let golden = MOVED_ROWS.map(|(table, key, value)| (table, key.to_owned(), value.to_owned()));
@@ -274,6 +277,19 @@ fn each_row_of_nodes_and_moves_is_written_and_read_as_in_version_1() {
     moved.disk.retain(|(table, _), _| !of_moves(table));
     moved.disk.extend(rows);
     assert_eq!(moved.restored(), moved.machine);
+}
+
+#[test]
+fn fenced_state_is_written_and_read_as_in_version_1() {
+    let golden = bytes("01010de8070d030400000000000000000000000000000067");
+    assert_eq!(Command::Control(ControlCommand { stamp: UnixMs(1_000), change: fence(3) }).encode(), golden);
+    let Ok(Command::Control(command)) = Command::decode(golden) else { panic!("does not decode") };
+    assert_eq!(command.change, fence(3));
+
+    let cluster = recovered(3, &[3]);
+    let row = &cluster.disk[&(Table::NodeState, bytes("0000000000000003").to_vec())];
+    assert_eq!(hex(row), "01030400000000000000000000000000000067");
+    assert_eq!(cluster.restored(), cluster.machine);
 }
 
 /// Of a subscription that begins at an offset, and of one with nothing left out.

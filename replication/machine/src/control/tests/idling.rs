@@ -1,4 +1,4 @@
-//! How long subscriptions may be without consumers.
+//! Idle timeouts of subscriptions.
 
 use super::subscribing::subscribe;
 use super::{Cluster, create, topic};
@@ -9,7 +9,7 @@ pub(super) fn idling(idle_ms_max: Option<u64>) -> ControlChange {
 }
 
 #[test]
-fn a_subscriptions_own_word_wins_over_its_namespaces() {
+fn subscription_idle_timeout_overrides_the_namespace_default() {
     let mut cluster = Cluster::formed();
     cluster.ok(create("t", 1, 1, ""));
     cluster.ok(subscribe("t", "silent", ""));
@@ -39,7 +39,7 @@ fn a_subscriptions_own_word_wins_over_its_namespaces() {
 }
 
 #[test]
-fn what_a_namespace_said_goes_with_it() {
+fn idle_timeout_is_deleted_with_its_namespace() {
     let mut cluster = Cluster::formed();
     let (tenant, name, request_id) = ("default".to_owned(), "air".to_owned(), String::new());
     let create = ControlChange::CreateNamespace {

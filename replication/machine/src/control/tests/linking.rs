@@ -1,4 +1,4 @@
-//! Stories of regions, links and routes. All belong to CTL-1.
+//! Scenarios of regions, links and routes (CTL-1).
 
 use meridian_geo_protocol::{RouteEpoch, Routes};
 use meridian_model::link::{Link, LinkTokens, ShipFrom};
@@ -85,7 +85,7 @@ fn the_first_name_of_a_region_stays() {
 }
 
 #[test]
-fn a_cluster_in_no_region_says_nothing_of_others() {
+fn geo_settings_require_a_region() {
     let mut cluster = Cluster::formed();
     for change in [put(link("us"), None), set(&["eu"], &[]), route(2, &star())] {
         let refused = why(cluster.apply(change).result);
@@ -128,17 +128,17 @@ fn a_link_stays_while_a_namespace_needs_it() {
 }
 
 #[test]
-fn what_a_namespace_says_of_regions_names_this_one_and_allows_each() {
+fn namespace_regions_must_include_the_local_one_and_be_allowed() {
     let mut cluster = linked(&["us"]);
     for (bad, what) in [
-        (set(&["us"], &[]), "eu is not among them"),
+        (set(&["us"], &[]), "eu is the local region and must be listed"),
         (set(&["eu", "us"], &["eu"]), "us is not among the allowed"),
     ] {
         let refused = why(cluster.apply(bad).result);
         assert!(refused.contains(what), "{refused}");
     }
     let refused = why(cluster.apply(set(&["eu", "ap"], &[])).result);
-    assert_eq!(refused, "there is no link to ap: add it first");
+    assert_eq!(refused, "tenants/default/namespaces/default/regions: there is no link to ap: add it first");
     cluster.ok(set(&["eu", "us"], &["eu", "us"]));
     let said = cluster.machine.namespace_regions("default", "default").expect("it says something");
     assert_eq!(said.version, cluster.machine.last_applied().index);
@@ -149,7 +149,10 @@ fn in_a_star_messages_pass_the_centre_and_a_namespace_may_not_leave_it_out() {
     let mut cluster = linked(&["us"]);
     cluster.ok(route(2, &star()));
     let refused = why(cluster.apply(set(&["eu", "ap"], &[])).result);
-    assert_eq!(refused, "messages for ap pass us, which the region set omits");
+    assert_eq!(
+        refused,
+        "tenants/default/namespaces/default/regions: messages for ap pass us, which the region set omits"
+    );
     cluster.ok(set(&["eu", "us", "ap"], &[]));
     let (eu, ap, us) = (region("eu"), region("ap"), region("us"));
     let machine = &cluster.machine;
@@ -205,7 +208,7 @@ fn a_batch_may_name_regions_of_its_namespace_with_every_hop_between() {
 }
 
 #[test]
-fn a_namespace_that_is_created_again_says_nothing() {
+fn recreated_namespace_has_no_region_settings() {
     let mut cluster = linked(&["us"]);
     let create = || ControlChange::CreateNamespace {
         tenant: "default".into(),

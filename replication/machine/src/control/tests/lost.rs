@@ -1,4 +1,4 @@
-//! Regions that were given up.
+//! Regions that are marked as lost.
 
 use super::Cluster;
 use super::linking::{link, name_region, put, region};

@@ -1,8 +1,9 @@
-//! The control group: stories (CTL-1), and random operations judged by a model.
+//! Tests of the control group: scenarios (CTL-1), and random operations checked against a model.
 
 mod check;
 mod coverage;
 mod feature_level;
+mod fencing;
 mod golden;
 mod homes;
 mod idling;
@@ -15,6 +16,7 @@ mod random;
 mod sharing;
 mod stories;
 mod subscribing;
+mod wording;
 
 use std::collections::BTreeMap;
 
@@ -22,7 +24,7 @@ use meridian_model::topology::{NodeAddresses, NodeRecord, Retention};
 use meridian_model::{ClusterId, Incarnation, NodeId, ReplicaId, TopicName, UnixMs};
 
 use super::{Bounds, ControlChange, ControlCommand, ControlMachine, ControlReply};
-use crate::{At, Command, Effect, Row, Table};
+use crate::{Command, Effect, EntryId, Row, Table};
 
 /// Bounds so small that random runs meet every one of them.
 const SMALL: Bounds = Bounds {
@@ -74,7 +76,7 @@ impl Cluster {
 
     pub(super) fn apply(&mut self, change: ControlChange) -> ControlReply {
         self.index += 1;
-        let at = At { term: 1, index: self.index };
+        let at = EntryId { term: 1, index: self.index };
         let stamp = UnixMs(1_000 + self.idle_ms + self.index);
         let entry = Command::Control(ControlCommand { stamp, change }).encode();
         let Ok(Command::Control(command)) = Command::decode(entry) else { panic!("does not decode") };

@@ -1,10 +1,10 @@
-//! Nodes that are drained, that leave and come back, and copies that move (CTL-1).
+//! Draining, decommissioning and rejoining nodes, and moving replicas (CTL-1).
 
 use meridian_model::topology::{Placement, Replica};
 use meridian_model::{GroupId, NodeId, ReplicaId, limits};
 
 use super::*;
-use crate::control::{ControlDone, Duty};
+use crate::control::{ControlDone, NodeState};
 
 fn four_nodes() -> super::Cluster {
     let mut cluster = super::Cluster::formed();
@@ -12,16 +12,16 @@ fn four_nodes() -> super::Cluster {
     cluster
 }
 
-fn duty(number: u64, duty: Duty) -> ControlChange {
-    ControlChange::SetDuty { node: NodeId(number), duty }
+fn node_state(number: u64, node_state: NodeState) -> ControlChange {
+    ControlChange::SetNodeState { node: NodeId(number), node_state }
 }
 
 fn forget(number: u64) -> ControlChange {
     ControlChange::ForgetNode { node: NodeId(number) }
 }
 
-fn move_copy(group: GroupId, from: u64, to: u64) -> ControlChange {
-    ControlChange::MoveCopy { group, from: NodeId(from), to: NodeId(to) }
+fn move_replica(group: GroupId, from: u64, to: u64) -> ControlChange {
+    ControlChange::MoveReplica { group, from: NodeId(from), to: NodeId(to) }
 }
 
 fn leaving(cluster: &super::Cluster, group: GroupId) -> Vec<Replica> {
@@ -33,14 +33,14 @@ fn placement(cluster: &super::Cluster, name: &str) -> Placement {
 }
 
 #[test]
-fn a_copy_that_moves_stays_known_until_the_group_has_voted_it_out() {
+fn moved_replica_is_kept_until_it_leaves_the_membership() {
     let mut cluster = four_nodes();
-    cluster.ok(duty(4, Duty::Draining));
+    cluster.ok(node_state(4, NodeState::Draining));
     cluster.ok(create("moved", 1, 3, ""));
-    cluster.ok(duty(4, Duty::Serving));
+    cluster.ok(node_state(4, NodeState::Serving));
     let before = placement(&cluster, "moved");
     let old = before.replicas[0];
-    cluster.ok(move_copy(before.group, old.node.0, 4));
+    cluster.ok(move_replica(before.group, old.node.0, 4));
     let after = placement(&cluster, "moved");
     let new = after.replicas[0];
     assert_eq!((new.node, after.replicas[1..].to_vec()), (NodeId(4), before.replicas[1..].to_vec()));
@@ -52,7 +52,11 @@ fn a_copy_that_moves_stays_known_until_the_group_has_voted_it_out() {
     let expected: Vec<usize> =
         (1..=4).map(|number| usize::from([old.node, new.node].contains(&NodeId(number)))).collect();
     assert_eq!(moving, expected, "copies that rest are not counted");
-    assert_eq!(cluster.reason(move_copy(before.group, 4, old.node.0)), "CONFLICT", "its copy is there still");
+    assert_eq!(
+        cluster.reason(move_replica(before.group, 4, old.node.0)),
+        "CONFLICT",
+        "its copy is there still"
+    );
     let finish = |replica| ControlChange::FinishMove { group: before.group, replica };
     assert_eq!(cluster.reason(finish(new.replica)), "NOT_FOUND", "not the one that leaves");
     cluster.ok(finish(old.replica));
@@ -61,7 +65,7 @@ fn a_copy_that_moves_stays_known_until_the_group_has_voted_it_out() {
 }
 
 #[test]
-fn a_copy_whose_new_node_is_lost_goes_elsewhere_and_both_before_it_stay_until_voted_out() {
+fn redirected_move_keeps_both_old_replicas_until_they_leave() {
     let mut cluster = four_nodes();
     cluster.ok(ControlChange::RegisterNode { record: node(5, 105) });
     cluster.ok(ControlChange::RegisterNode { record: node(6, 106) });
@@ -70,24 +74,24 @@ fn a_copy_whose_new_node_is_lost_goes_elsewhere_and_both_before_it_stay_until_vo
     let old = before.replicas[0];
     let free = (1..=6).filter(|node| before.replicas.iter().all(|copy| copy.node.0 != *node));
     let free: Vec<u64> = free.collect();
-    cluster.ok(move_copy(before.group, old.node.0, free[0]));
+    cluster.ok(move_replica(before.group, old.node.0, free[0]));
     let lost = placement(&cluster, "lost").replicas[0];
-    cluster.ok(move_copy(before.group, free[0], free[1]));
+    cluster.ok(move_replica(before.group, free[0], free[1]));
     assert_eq!(leaving(&cluster, before.group), [old, lost]);
-    assert_eq!(cluster.reason(move_copy(before.group, free[1], free[2])), "CONFLICT", "two at a time");
+    assert_eq!(cluster.reason(move_replica(before.group, free[1], free[2])), "CONFLICT", "two at a time");
     cluster.ok(ControlChange::FinishMove { group: before.group, replica: lost.replica });
     assert_eq!(leaving(&cluster, before.group), [old]);
-    cluster.ok(move_copy(before.group, free[1], free[2]));
+    cluster.ok(move_replica(before.group, free[1], free[2]));
 }
 
 #[test]
-fn a_damaged_copy_is_made_anew_where_it_is_under_another_id() {
+fn damaged_replica_is_rebuilt_in_place_with_a_new_id() {
     let mut cluster = super::Cluster::formed();
     cluster.ok(create("damaged", 1, 3, ""));
     let before = placement(&cluster, "damaged");
     let old = before.replicas[1];
-    cluster.ok(duty(old.node.0, Duty::Draining));
-    cluster.ok(move_copy(before.group, old.node.0, old.node.0));
+    cluster.ok(node_state(old.node.0, NodeState::Draining));
+    cluster.ok(move_replica(before.group, old.node.0, old.node.0));
     let after = placement(&cluster, "damaged");
     let new = after.replicas[1];
     assert_eq!((new.node, new.incarnation), (old.node, old.incarnation));
@@ -95,11 +99,11 @@ fn a_damaged_copy_is_made_anew_where_it_is_under_another_id() {
     assert_eq!(after.founders, before.founders);
     assert_eq!(leaving(&cluster, before.group), [old], "it votes until the group says otherwise");
     let other = before.replicas[0].node.0;
-    cluster.ok(move_copy(before.group, old.node.0, old.node.0));
+    cluster.ok(move_replica(before.group, old.node.0, old.node.0));
     assert_eq!(leaving(&cluster, before.group), [old, new], "damaged once more");
-    assert_eq!(cluster.reason(move_copy(before.group, other, other)), "CONFLICT", "two at a time");
+    assert_eq!(cluster.reason(move_replica(before.group, other, other)), "CONFLICT", "two at a time");
     cluster.ok(ControlChange::FinishMove { group: before.group, replica: new.replica });
-    cluster.ok(move_copy(before.group, other, other));
+    cluster.ok(move_replica(before.group, other, other));
 }
 
 #[test]
@@ -109,34 +113,34 @@ fn only_sound_moves_are_made() {
     let placed = placement(&cluster, "still");
     let on: Vec<u64> = placed.replicas.iter().map(|copy| copy.node.0).collect();
     let free: Vec<u64> = (1..=4).filter(|node| !on.contains(node)).collect();
-    assert_eq!(cluster.reason(move_copy(placed.group, on[0], 9)), "NOT_FOUND");
-    assert_eq!(cluster.reason(move_copy(GroupId(99), on[0], free[0])), "NOT_FOUND");
-    assert_eq!(cluster.reason(move_copy(placed.group, on[0], on[1])), "CONFLICT");
-    assert_eq!(cluster.reason(move_copy(placed.group, free[0], free[1])), "CONFLICT");
-    cluster.ok(duty(free[0], Duty::Draining));
-    assert_eq!(cluster.reason(move_copy(placed.group, on[0], free[0])), "CONFLICT");
+    assert_eq!(cluster.reason(move_replica(placed.group, on[0], 9)), "NOT_FOUND");
+    assert_eq!(cluster.reason(move_replica(GroupId(99), on[0], free[0])), "NOT_FOUND");
+    assert_eq!(cluster.reason(move_replica(placed.group, on[0], on[1])), "CONFLICT");
+    assert_eq!(cluster.reason(move_replica(placed.group, free[0], free[1])), "CONFLICT");
+    cluster.ok(node_state(free[0], NodeState::Draining));
+    assert_eq!(cluster.reason(move_replica(placed.group, on[0], free[0])), "CONFLICT");
     let prefer = |node| ControlChange::PreferLeader { group: placed.group, node: NodeId(node) };
     assert_eq!(cluster.reason(prefer(free[1])), "CONFLICT");
     cluster.ok(prefer(on[1]));
     assert_eq!(placement(&cluster, "still").preferred_leader, NodeId(on[1]));
     cluster.ok(delete("still"));
-    assert_eq!(cluster.reason(move_copy(placed.group, on[0], free[1])), "CONFLICT", "being deleted");
+    assert_eq!(cluster.reason(move_replica(placed.group, on[0], free[1])), "CONFLICT", "being deleted");
     assert_eq!(cluster.reason(prefer(on[0])), "CONFLICT");
 }
 
 #[test]
-fn a_node_leaves_once_it_carries_nothing_and_that_life_does_not_come_back() {
+fn node_leaves_once_empty_and_its_incarnation_cannot_rejoin() {
     let mut cluster = four_nodes();
     cluster.ok(create("left", 1, 3, ""));
     let placed = placement(&cluster, "left");
     let leaver = placed.replicas[0].node.0;
     let free = (1..=4).find(|node| placed.replicas.iter().all(|copy| copy.node.0 != *node)).expect("one");
     assert_eq!(cluster.reason(forget(leaver)), "CONFLICT", "it serves");
-    cluster.ok(duty(leaver, Duty::Leaving));
-    cluster.ok(duty(leaver, Duty::Leaving));
+    cluster.ok(node_state(leaver, NodeState::Leaving));
+    cluster.ok(node_state(leaver, NodeState::Leaving));
     assert_eq!(cluster.reason(forget(leaver)), "CONFLICT", "it carries a copy");
-    assert_eq!(cluster.reason(duty(free, Duty::Leaving)), "NOT_ENOUGH_NODES");
-    cluster.ok(move_copy(placed.group, leaver, free));
+    assert_eq!(cluster.reason(node_state(free, NodeState::Leaving)), "NOT_ENOUGH_NODES");
+    cluster.ok(move_replica(placed.group, leaver, free));
     assert_eq!(cluster.reason(forget(leaver)), "CONFLICT", "the old copy is there still");
     cluster.ok(ControlChange::FinishMove { group: placed.group, replica: placed.replicas[0].replica });
     cluster.ok(forget(leaver));
@@ -146,20 +150,20 @@ fn a_node_leaves_once_it_carries_nothing_and_that_life_does_not_come_back() {
     assert_eq!(cluster.reason(again(100 + u128::from(leaver))), "CONFLICT", "the same life");
     let ControlDone::NodeRegistered { control_replica, .. } = cluster.ok(again(500)) else { panic!() };
     assert!(control_replica > ReplicaId(4), "a new life gets a new copy of the control group");
-    assert_eq!(cluster.machine.duty(NodeId(leaver)), Duty::Serving);
+    assert_eq!(cluster.machine.node_state(NodeId(leaver)), NodeState::Serving);
 }
 
 #[test]
-fn a_drained_node_keeps_its_copies_and_gets_no_new_ones() {
+fn drained_node_keeps_its_replicas_and_gets_no_new_ones() {
     let mut cluster = four_nodes();
-    cluster.ok(duty(2, Duty::Draining));
+    cluster.ok(node_state(2, NodeState::Draining));
     cluster.ok(create("elsewhere", 5, 3, ""));
     assert_eq!(cluster.machine.carries(NodeId(2)), 0);
-    cluster.ok(duty(3, Duty::Draining));
+    cluster.ok(node_state(3, NodeState::Draining));
     cluster.ok(create("needed", 1, 3, ""));
-    assert_eq!(cluster.reason(duty(9, Duty::Draining)), "NOT_FOUND");
-    let gone = Duty::Gone { incarnation: Default::default() };
-    assert_eq!(cluster.reason(duty(2, gone)), "INVALID_ARGUMENT");
+    assert_eq!(cluster.reason(node_state(9, NodeState::Draining)), "NOT_FOUND");
+    let gone = NodeState::Gone { incarnation: Default::default() };
+    assert_eq!(cluster.reason(node_state(2, gone)), "INVALID_ARGUMENT");
 }
 
 #[test]
@@ -167,7 +171,8 @@ fn the_last_node_that_could_lead_is_not_drained() {
     let mut cluster = four_nodes();
     cluster.ok(create("alone", 1, 1, ""));
     let only = placement(&cluster, "alone").replicas[0].node.0;
-    let refused = cluster.apply(duty(only, Duty::Draining)).result.expect_err("it has the only copy");
+    let refused =
+        cluster.apply(node_state(only, NodeState::Draining)).result.expect_err("it has the only copy");
     assert_eq!(refused.reason(), "NOT_ENOUGH_NODES");
     let said = refused.to_string();
     assert!(
@@ -175,15 +180,16 @@ fn the_last_node_that_could_lead_is_not_drained() {
         "{said}"
     );
     cluster.ok(delete("alone"));
-    cluster.ok(duty(only, Duty::Draining));
-    cluster.ok(duty(only, Duty::Draining));
+    cluster.ok(node_state(only, NodeState::Draining));
+    cluster.ok(node_state(only, NodeState::Draining));
     let others: Vec<u64> = (1..=4).filter(|node| *node != only).collect();
-    cluster.ok(duty(others[0], Duty::Leaving));
-    cluster.ok(duty(others[1], Duty::Draining));
-    let refused = cluster.apply(duty(others[2], Duty::Draining)).result.expect_err("nobody else serves");
+    cluster.ok(node_state(others[0], NodeState::Leaving));
+    cluster.ok(node_state(others[1], NodeState::Draining));
+    let refused =
+        cluster.apply(node_state(others[2], NodeState::Draining)).result.expect_err("nobody else serves");
     assert!(refused.to_string().contains("the region"), "{refused}");
-    cluster.ok(duty(only, Duty::Serving));
-    cluster.ok(duty(others[2], Duty::Draining));
+    cluster.ok(node_state(only, NodeState::Serving));
+    cluster.ok(node_state(others[2], NodeState::Draining));
 }
 
 #[test]
@@ -192,7 +198,7 @@ fn a_deleted_topic_leaves_no_move_behind() {
     cluster.ok(create("gone", 1, 3, ""));
     let placed = placement(&cluster, "gone");
     let free = (1..=4).find(|node| placed.replicas.iter().all(|copy| copy.node.0 != *node)).expect("one");
-    cluster.ok(move_copy(placed.group, placed.replicas[0].node.0, free));
+    cluster.ok(move_replica(placed.group, placed.replicas[0].node.0, free));
     cluster.ok(delete("gone"));
     cluster.ok(finish("gone"));
     assert_eq!(cluster.machine.all_leaving().count(), 0);
@@ -204,14 +210,14 @@ fn a_node_that_left_and_is_refused_has_left_still() {
     let mut cluster = super::Cluster::formed();
     let join = |number: u64, life| ControlChange::RegisterNode { record: node(number, life) };
     cluster.ok(join(4, 104));
-    cluster.ok(duty(4, Duty::Leaving));
+    cluster.ok(node_state(4, NodeState::Leaving));
     cluster.ok(forget(4));
     for number in (5..).take(limits::NODES_MAX - 3) {
         cluster.ok(join(number, 1));
     }
     assert_eq!(cluster.reason(join(4, 105)), "LIMIT");
     assert!(cluster.touched.iter().all(|table| *table == Table::Core), "{:?}", cluster.touched);
-    cluster.ok(duty(5, Duty::Leaving));
+    cluster.ok(node_state(5, NodeState::Leaving));
     cluster.ok(forget(5));
     assert_eq!(cluster.reason(join(4, 104)), "CONFLICT", "the life that left");
 }

@@ -1,4 +1,4 @@
-//! Random operations: every reply and every state is the model's, and every fault planted is seen (CTL-1).
+//! Random operations match the model in every reply and state, and every mutant is detected (CTL-1).
 
 use meridian_random::{all_seen, until_met};
 use proptest::prelude::*;
@@ -10,8 +10,8 @@ use crate::{Mutant, with_mutant};
 /// Commands in the longest run.
 const STEPS_MAX: usize = 400;
 const CASES_MAX: u32 = 200_000;
-/// How often each operation and each condition must have occurred for the check to count. There are almost three hundred, and
-/// the rarest decides how long it takes.
+/// How often each operation and each condition must have occurred for the check to count. There are almost three
+/// hundred, and the rarest decides how long it takes.
 const OCCURRENCES_MIN: u64 = 2_500;
 
 /// One number for each command: its bytes are the dice.

@@ -1,4 +1,4 @@
-//! Stories of subscriptions that regions share. All belong to GEO-4 and CTL-1.
+//! Scenarios of replicated subscriptions (GEO-4, CTL-1).
 
 use meridian_model::UnixMs;
 use meridian_model::feature::FeatureLevel;
@@ -79,7 +79,7 @@ fn with_a_topic_of_this_region_alone_no_subscription_of_others_ends() {
 }
 
 #[test]
-fn what_regions_share_is_durable_and_in_a_region() {
+fn replicated_subscription_requires_durability_and_a_region() {
     let mut cluster = eu();
     let fleeting = || Box::new(SubscriptionSettings { durable: false, ..SubscriptionSettings::default() });
     let ControlChange::ShareSubscription { topic, name, begin, request_id, .. } = share("s", None) else {

@@ -1,4 +1,4 @@
-//! One promise a story. All belong to CTL-1: what a reply says has happened, once, at its index.
+//! Scenarios for CTL-1: the change that a reply reports happened once, at the reply's index.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ fn forming_twice_is_one_cluster_and_another_cluster_is_refused() {
 }
 
 #[test]
-fn a_cluster_cannot_be_formed_of_twins() {
+fn formation_refuses_duplicate_nodes() {
     let mut cluster = Cluster::new();
     let ControlChange::Form { cluster: id, name, .. } = form(1) else { return };
     let twins = vec![node(1, 1), node(1, 2)];
@@ -139,7 +139,7 @@ fn the_oldest_requests_are_forgotten_at_the_bound() {
     cluster.ok(create("t", 1, 1, "first"));
     for n in 0..limits::REQUEST_IDS_MAX {
         // Restoring four thousand requests four thousand times proves nothing new.
-        let at = crate::At { term: 1, index: 3 + n as u64 };
+        let at = crate::EntryId { term: 1, index: 3 + n as u64 };
         let stamp = meridian_model::UnixMs(1);
         let change = open("t", "p", &format!("r-{n}"));
         let mut effects = Vec::new();
@@ -216,7 +216,7 @@ fn an_update_of_another_version_is_refused() {
 }
 
 #[test]
-fn what_is_not_empty_and_what_is_default_stays() {
+fn non_empty_and_default_resources_cannot_be_deleted() {
     let mut cluster = Cluster::formed();
     let none = String::new;
     cluster.ok(ControlChange::CreateTenant { name: "acme".into(), request_id: none() });
@@ -270,7 +270,7 @@ fn a_refused_topic_takes_no_ids() {
 }
 
 #[test]
-fn founders_are_the_copies_named_at_creation() {
+fn founders_are_the_replicas_placed_at_creation() {
     let mut cluster = Cluster::formed();
     cluster.ok(create("t", 5, 3, ""));
     for p in placements(&cluster, "t") {
@@ -336,7 +336,7 @@ fn rows_that_contradict_each_other_are_refused() {
     });
     let twin = Topic { name: topic("twin"), ..cluster.machine.topic(&topic("t")).expect("a topic").clone() };
     let copy = twin.partitions[0].replicas[0];
-    let stray = Leaving { group: GroupId(99), copy };
+    let stray = Leaving { group: GroupId(99), member: copy };
     let topics = [twin.put(), together.put(), leaderless.put(), same_id.put()];
     let puts = changed.iter().map(Stored::put).chain(topics).chain([stray.put()]);
     for put in puts {

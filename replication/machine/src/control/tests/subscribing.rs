@@ -1,4 +1,4 @@
-//! Stories of subscriptions. All belong to CTL-1.
+//! Scenarios of subscriptions (CTL-1).
 
 use meridian_model::subscription::{SubscriptionKind, SubscriptionRules};
 use meridian_model::{SubscriptionId, limits};

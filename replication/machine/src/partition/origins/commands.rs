@@ -1,4 +1,4 @@
-//! Commands about other regions: which are meant, whose logs are let in, and by which way they come.
+//! Applies the geo-replication commands that set regions and that open, reroute and close origin logs.
 
 use meridian_geo_protocol::RouteEpoch;
 use meridian_model::{LogId, Region, Stamp};
@@ -7,12 +7,12 @@ use super::origin::Origin;
 use super::{Known, OriginRefusal, keys};
 use crate::command::OriginCommand;
 use crate::partition::{Bounds, PartitionMachine, PartitionReply};
-use crate::{At, Effect, Table};
+use crate::{Effect, EntryId, Table};
 
 impl PartitionMachine {
     pub(in crate::partition) fn apply_origin(
         &mut self,
-        at: At,
+        at: EntryId,
         command: &OriginCommand,
         effects: &mut Vec<Effect>,
     ) -> PartitionReply {
@@ -120,8 +120,8 @@ impl Known {
         Ok(PartitionReply::OriginOpened { watermark: row.watermark, head: row.head })
     }
 
-    /// At the bound the log that was closed first is forgotten, among those of which nothing is kept. Its offsets
-    /// could be stored again if it were let in again: logs are closed for good when they are deleted.
+    /// At the limit, forgets the earliest closed log that has no retained rows. Its offsets could be stored again if it
+    /// were reopened, but a log is closed permanently when it is deleted.
     fn make_room(&mut self, most: usize) -> Result<(), OriginRefusal> {
         if self.next_number == u32::MAX {
             return Err(OriginRefusal::TooManyOrigins);
@@ -148,7 +148,7 @@ impl Known {
         self.opened(log)
     }
 
-    fn close(&mut self, at: At, log: LogId, epoch: RouteEpoch) -> Result<PartitionReply, OriginRefusal> {
+    fn close(&mut self, at: EntryId, log: LogId, epoch: RouteEpoch) -> Result<PartitionReply, OriginRefusal> {
         self.coverage.close(log, epoch)?;
         if let Some(origin) = self.logs.get_mut(&log).filter(|origin| origin.closed_at == 0) {
             origin.closed_at = at.index;

@@ -1,8 +1,7 @@
-//! Taking a frame: all of it in one step, or nothing.
+//! Ingests a frame from another region atomically.
 //!
-//! Its batches pass no deduplication, and leave no trace among the producers of this partition: the frame was admitted
-//! or not, as a whole, by the coverage of its log. They get offsets here, are part of the chain here, and are delayed
-//! as any other batch.
+//! Its batches bypass producer deduplication, because the coverage of the origin log admits or refuses the frame as a
+//! whole. They get local offsets, join the local hash chain, and are delayed like any other batch.
 
 use meridian_geo_protocol::coverage::{Accepted, Arrived, Decision};
 use meridian_geo_protocol::{Frame, FrameError, Refused, Skip, Verified};
@@ -11,11 +10,11 @@ use meridian_model::{Offset, Region};
 use super::origin::Kept;
 use super::{IngestOutcome, IngestRefusal, OriginBatch, OriginSkip};
 use crate::partition::PartitionMachine;
-use crate::{At, Effect, Provenance};
+use crate::{Effect, EntryId, Provenance};
 
 impl PartitionMachine {
-    /// Whether the leader should propose a frame from an upstream: all that applying it would refuse already now,
-    /// and what must not get into the log at all. `bytes_max` is what is taken in one entry.
+    /// Checks whether the leader should propose a frame. Refuses what applying it now would refuse, and what must never
+    /// enter the log. `bytes_max` is the limit for one entry.
     pub fn admit(&self, upstream: &Region, frame: &Frame, bytes_max: usize) -> Result<(), IngestRefusal> {
         if self.core.sealed {
             return Err(IngestRefusal::Sealed);
@@ -26,7 +25,7 @@ impl PartitionMachine {
 
     pub(super) fn ingest(
         &mut self,
-        at: At,
+        at: EntryId,
         upstream: &Region,
         frame: &Verified,
         effects: &mut Vec<Effect>,
@@ -35,7 +34,7 @@ impl PartitionMachine {
         if self.core.sealed && !planted!(SealIngests) {
             return IngestOutcome::Refused(IngestRefusal::Sealed);
         }
-        // Whoever proposed it verified it. One that slipped through must not stop every replica for ever.
+        // The proposer has verified the frame. A bad one that got through must not stop every replica permanently.
         if let Err(FrameError::Chain { at }) = frame.check_heads() {
             return IngestOutcome::Refused(IngestRefusal::Chain { at });
         }
@@ -45,7 +44,7 @@ impl PartitionMachine {
             Decision::Ignore { watermark, head } => IngestOutcome::Known { watermark, head },
             Decision::Refuse(why) => {
                 if matches!(why, Refused::Diverged(_)) && !planted!(LosesHalt) {
-                    // The halt is part of the state: nothing else of a refusal is.
+                    // Divergence halts the log, which is the only refusal that changes state.
                     known.write(frame.frame().log());
                 }
                 refused(why)
@@ -53,7 +52,12 @@ impl PartitionMachine {
         }
     }
 
-    fn store_accepted(&mut self, at: At, accepted: &Accepted, effects: &mut Vec<Effect>) -> IngestOutcome {
+    fn store_accepted(
+        &mut self,
+        at: EntryId,
+        accepted: &Accepted,
+        effects: &mut Vec<Effect>,
+    ) -> IngestOutcome {
         let origin = self.origins.known.as_ref().and_then(|known| known.logs.get(&accepted.log));
         let number = origin.map_or(0, |origin| origin.number);
         let (first, mut brought) = (self.core.end, Kept::default());
@@ -86,7 +90,7 @@ impl PartitionMachine {
 
     fn store_arrived(
         &mut self,
-        at: At,
+        at: EntryId,
         position: u32,
         number: u32,
         arrived: &Arrived,

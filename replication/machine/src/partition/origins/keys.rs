@@ -1,4 +1,4 @@
-//! The keys of rows about other regions: big-endian, so that the rows of one log lie together and in order.
+//! The keys of geo-replication rows: big-endian, so that the rows of one log are adjacent and ordered.
 
 use meridian_model::{LogId, Offset};
 

@@ -1,8 +1,6 @@
-//! Other regions: what batches are stamped with, how much of each foreign log is here, and where it lies (GEO-1,
-//! GEO-3, GEO-5).
+//! A partition's geo-replication state: region stamps, and the coverage of origin logs (GEO-1, GEO-3, GEO-5).
 //!
-//! A partition has a region from its first `SetRegions` on. Until then nothing of this is stored, and its rows are
-//! those of a partition that knows no regions.
+//! A partition has a region from its first `SetRegions` on. Until then none of this state is stored.
 
 mod commands;
 mod ingest;
@@ -23,7 +21,7 @@ use meridian_geo_protocol::Coverage;
 use meridian_model::{LogId, Region};
 
 use self::origin::Origin;
-pub use self::refusal::{IngestOutcome, IngestRefusal, OriginRefusal};
+pub use self::refusal::{IngestOutcome, IngestRefusal};
 pub(super) use self::restore::FoundOrigins;
 pub use self::rows::{OriginBatch, OriginSkip};
 use self::segments::SegmentOrigins;
@@ -31,27 +29,28 @@ use self::stamps::Stamps;
 pub use self::view::OriginView;
 use super::journal::Journal;
 use crate::{Effect, Table};
+pub use meridian_api::OriginRefusal;
 
-/// Numbers about other regions in the core row: see [`Origins::scalars`].
+/// The number of geo fields in the core row: see [`Origins::scalars`].
 pub(super) const SCALARS: usize = 6;
 
-/// What a partition knows of other regions.
+/// The geo-replication state of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Origins {
-    /// `None` until it was told its own region. Boxed: most partitions have none.
+    /// `None` until the region is set. Boxed, because most partitions have none.
     known: Option<Box<Known>>,
 }
 
-/// What a partition of a region knows.
+/// The state of a partition that has a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Known {
-    /// The control index of the regions in force.
+    /// The control index of the current region settings.
     control_index: u64,
     stamps: Stamps,
     coverage: Coverage,
-    /// What is kept of each log of the coverage.
+    /// The retained rows of each origin log in the coverage.
     logs: BTreeMap<LogId, Origin>,
-    /// The number that the next log gets. Numbers are never given twice.
+    /// The number for the next origin log. Numbers are never reused.
     next_number: u32,
     segments: SegmentOrigins,
     journal: Journal,
@@ -70,14 +69,14 @@ impl Known {
         }
     }
 
-    /// The row that says which region this is.
+    /// Encodes the row that names the partition's region.
     fn row(&self) -> Vec<u8> {
         let mut value = self.control_index.to_le_bytes().to_vec();
         self.coverage.here().encode(&mut value);
         value
     }
 
-    /// Writes the row of a log, as it is when the entry ends.
+    /// Records the current state of an origin log's row.
     fn write(&mut self, log: LogId) {
         if let (Some(origin), Some(row)) = (self.logs.get(&log), self.coverage.row(log)) {
             self.journal.update(Table::Origin, keys::log(log), origin.encode(row));
@@ -86,7 +85,7 @@ impl Known {
 }
 
 impl Origins {
-    /// For the core row. All zero where no region is known.
+    /// The fields for the core row. All are zero without a region.
     pub(super) fn scalars(&self) -> [u64; SCALARS] {
         self.known.as_ref().map_or([0; SCALARS], |known| {
             [
@@ -100,7 +99,7 @@ impl Origins {
         })
     }
 
-    /// The number of the stamp that batches get now. `None`: they get none.
+    /// The number of the stamp for new batches, or `None` if they are not stamped.
     pub(super) fn stamp(&self) -> Option<u32> {
         self.known.as_ref().map(|known| known.stamps.current).filter(|number| *number > 0)
     }
@@ -117,7 +116,7 @@ impl Origins {
         }
     }
 
-    /// The log starts here now: stamps that no batch has any more are forgotten.
+    /// Forgets the stamps that only batches below the new log start had.
     pub(super) fn trimmed(&mut self, start: meridian_model::Offset) {
         if let Some(known) = &mut self.known {
             known.stamps.forget_below(start, &mut known.journal);

@@ -1,4 +1,4 @@
-//! One log of another region: its coverage, and which part of it has rows here.
+//! The state of one origin log: its coverage, and the part of it that has retained rows.
 
 use meridian_geo_protocol::coverage::Divergence;
 use meridian_geo_protocol::{CoverageRow, RouteEpoch};
@@ -8,38 +8,38 @@ use super::keys;
 use crate::wire::{OutOfBytes, Reader, put_flag};
 use crate::{CorruptState, Table};
 
-/// Rows of some part of a log.
+/// Row counts for a part of an origin log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Kept {
     /// Batches.
     pub(super) batches: u64,
     /// Ranges that were skipped.
     pub(super) skips: u64,
-    /// The end of the last skip behind which another history may begin unseen; 0: there is none.
+    /// The end of the last unverified skip, which could hide a diverged history, or 0 if there is none.
     pub(super) unverified_to: Offset,
 }
 
-/// Where the rows of a log begin: what lies below was trimmed with the segments that held it.
+/// Where an origin log's rows begin. Earlier rows were trimmed with their segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Start {
     pub(super) offset: Offset,
-    /// The log's head there.
+    /// The origin log's hash chain head at the start.
     pub(super) head: Head,
     /// The end of the last unverified skip below; 0: there was none.
     pub(super) unverified_to: Offset,
 }
 
-/// What is kept of a log.
+/// The local state of an origin log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Origin {
-    /// What rows name it by.
+    /// The number by which rows refer to the log.
     pub(super) number: u32,
-    /// The entry that closed it; 0: it is open.
+    /// The Raft index at which it was closed, or 0 if it is open.
     pub(super) closed_at: u64,
     pub(super) start: Start,
     /// All rows from the start on.
     pub(super) kept: Kept,
-    /// Those of them that came since the last boundary of segments.
+    /// The rows in the open segment.
     pub(super) open: Kept,
 }
 
@@ -126,7 +126,7 @@ impl Origin {
 }
 
 impl Kept {
-    /// What a later part adds.
+    /// Adds the counts of a later part.
     pub(super) fn add(&mut self, later: &Kept) {
         self.batches = self.batches.saturating_add(later.batches);
         self.skips = self.skips.saturating_add(later.skips);

@@ -1,4 +1,4 @@
-//! Making what is known of other regions of its rows, and refusing rows that no machine wrote.
+//! Restores a partition's geo-replication state from its rows, and validates them.
 
 mod log;
 
@@ -23,17 +23,17 @@ pub(in crate::partition) struct FoundOrigins {
     regions: Option<(u64, Region)>,
     stamps: BTreeMap<u32, KnownStamp>,
     logs: BTreeMap<LogId, (Origin, CoverageRow)>,
-    /// By number of the log. Kept only until they are counted.
+    /// The rows of each log by its number, kept only for validation.
     rows: BTreeMap<u32, Vec<FoundRow>>,
     segments: BTreeMap<(u64, u32), SegmentPart>,
 }
 
 impl FoundOrigins {
-    /// Takes up a row, if it is one of ours.
+    /// Decodes a row of one of this module's tables. Returns `false` for any other table.
     pub(in crate::partition) fn add(&mut self, row: &Row) -> Result<bool, CorruptState> {
         match row.table {
             Table::Regions if row.key.is_empty() => self.regions = Some(read_regions(&row.value)?),
-            Table::Regions => return Err(CorruptState::row(row.table, "stands under another key")),
+            Table::Regions => return Err(CorruptState::row(row.table, "stored under the wrong key")),
             Table::Stamp => {
                 let (number, known) = KnownStamp::decode(&row.key, &row.value)?;
                 self.stamps.insert(number, known);
@@ -64,7 +64,7 @@ impl FoundOrigins {
         self.regions.is_none() && self.stamps.is_empty() && rows
     }
 
-    /// What these rows and the scalars of the core row make.
+    /// Builds the state from these rows and the fields of the core row.
     pub(in crate::partition) fn restore(
         mut self,
         scalars: [u64; SCALARS],
@@ -74,7 +74,7 @@ impl FoundOrigins {
         if scalars == [0; SCALARS] {
             return match self.is_empty() {
                 true => Ok(Origins::default()),
-                false => wrong(Table::Regions, "rows of a partition that is in no region"),
+                false => wrong(Table::Regions, "geo rows exist, but the partition has no region"),
             };
         }
         let [next, current, stamps, next_number, logs, segments] = scalars;
@@ -83,7 +83,7 @@ impl FoundOrigins {
         };
         let stamps = self.restore_stamps([next, current, stamps])?;
         if self.logs.len() as u64 != logs || self.segments.len() as u64 != segments {
-            return wrong(Table::Origin, "a log, or what a segment brought, is missing");
+            return wrong(Table::Origin, "an origin log or its segment summary is missing");
         }
         let next_number = counter(next_number)?;
         check_numbers(&self.logs, next_number)?;
@@ -111,7 +111,7 @@ impl FoundOrigins {
         Ok(Stamps { rows: stamps, current, next })
     }
 
-    /// Each log has the rows, and brought to each segment, what it counted.
+    /// Checks each log's rows against its counts, in total and per segment.
     fn check_logs(&mut self, log: &Log<'_>) -> Result<(), CorruptState> {
         let mut parts: BTreeMap<u32, Vec<(u64, SegmentPart)>> = BTreeMap::new();
         for ((index, number), part) in &self.segments {
@@ -123,19 +123,19 @@ impl FoundOrigins {
         }
         match self.rows.is_empty() && parts.is_empty() {
             true => Ok(()),
-            false => Err(CorruptState::row(Table::OriginBatch, "rows of a log that is not known")),
+            false => Err(CorruptState::row(Table::OriginBatch, "the origin log is unknown")),
         }
     }
 }
 
 fn number(value: u64) -> Result<u32, CorruptState> {
-    u32::try_from(value).map_err(|_| CorruptState::row(Table::Core, "more than any number"))
+    u32::try_from(value).map_err(|_| CorruptState::row(Table::Core, "a number exceeds 32 bits"))
 }
 
-/// The number that the next one gets: they begin at 1.
+/// Decodes a counter that starts at 1.
 fn counter(value: u64) -> Result<u32, CorruptState> {
     match number(value)? {
-        0 => Err(CorruptState::row(Table::Core, "a number that is never given")),
+        0 => Err(CorruptState::row(Table::Core, "a number that starts at 1 is 0")),
         next => Ok(next),
     }
 }
@@ -154,7 +154,7 @@ fn check_numbers(logs: &BTreeMap<LogId, (Origin, CoverageRow)>, next: u32) -> Re
     numbers.sort_unstable();
     let twice = numbers.windows(2).any(|pair| pair[0] == pair[1]);
     match twice || !numbers.iter().all(|number| (1..next).contains(number)) {
-        true => Err(CorruptState::row(Table::Origin, "a number that was not given, or was given twice")),
+        true => Err(CorruptState::row(Table::Origin, "a log number is unallocated or duplicated")),
         false => Ok(()),
     }
 }

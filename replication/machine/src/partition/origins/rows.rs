@@ -1,6 +1,6 @@
-//! Rows of a foreign log: one for each of its batches that is here, one for each range that was skipped.
+//! The rows of an origin log: one for each stored batch, and one for each skipped range.
 //!
-//! Together they account for every offset from the log's start here up to its watermark, once.
+//! Together they account for every offset from the log's local start to its watermark exactly once.
 
 use meridian_geo_protocol::{Skip, SkipReason};
 use meridian_model::{Head, Offset, OffsetRange};
@@ -9,20 +9,20 @@ use super::keys;
 use crate::wire::Reader;
 use crate::{CorruptState, Row, Table};
 
-/// A batch of a foreign log, and where it is here.
+/// A batch of an origin log, and its local position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OriginBatch {
-    /// Its first offset there.
+    /// Its first offset in the origin log.
     pub offset: Offset,
-    /// Its first offset here.
+    /// Its first local offset.
     pub here: Offset,
     /// Messages in it.
     pub count: u32,
-    /// The foreign log's head after it.
+    /// The origin log's hash chain head after the batch.
     pub after: Head,
 }
 
-/// Offsets of a foreign log whose messages are not here.
+/// A range of an origin log whose messages are not stored here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OriginSkip(pub Skip);
 
@@ -32,7 +32,7 @@ impl OriginBatch {
         keys::place(number, offset)
     }
 
-    /// Its offsets there.
+    /// Its offsets in the origin log.
     pub fn range(&self) -> OffsetRange {
         OffsetRange::new(self.offset, Offset(self.offset.0.saturating_add(u64::from(self.count))))
     }
@@ -46,7 +46,7 @@ impl OriginBatch {
         Row { table: Table::OriginBatch, key: Self::key(number, self.offset), value }
     }
 
-    /// From a row of `Table::OriginBatch`: the number of the log, and the batch.
+    /// Decodes a row of `Table::OriginBatch` into the log's number and the batch.
     pub fn decode(key: &[u8], value: &[u8]) -> Result<(u32, Self), CorruptState> {
         let read = || {
             let (number, offset) = keys::read_place(key)?;
@@ -75,7 +75,7 @@ impl OriginSkip {
         Row { table: Table::OriginSkip, key: Self::key(number, range.from), value }
     }
 
-    /// From a row of `Table::OriginSkip`: the number of the log, and the skip.
+    /// Decodes a row of `Table::OriginSkip` into the log's number and the skip.
     pub fn decode(key: &[u8], value: &[u8]) -> Result<(u32, Self), CorruptState> {
         let read = || {
             let (number, from) = keys::read_place(key)?;

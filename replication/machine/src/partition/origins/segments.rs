@@ -1,7 +1,7 @@
-//! Which part of each foreign log came in which segment, so that a trim can take the rows of what it removes away.
+//! Tracks which part of each origin log arrived in which segment, so that a trim can delete its rows.
 //!
-//! Rows lie on disk, where the machine cannot read them. What a segment brought of a log is one range of its offsets,
-//! so where that range ends, and how many rows it has, is all that removing it takes.
+//! The state machine cannot read rows from disk. A segment holds one contiguous range of each origin log, so the end of
+//! that range and its row counts are enough to remove it.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +12,17 @@ use super::{Known, keys};
 use crate::wire::Reader;
 use crate::{CorruptState, Effect, Table};
 
-/// What a closed segment brought of one log.
+/// The part of one origin log in a closed segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SegmentPart {
     /// The log's watermark when the segment was closed.
     pub(super) to: Offset,
-    /// Its head there.
+    /// The origin log's hash chain head at that watermark.
     pub(super) head: Head,
     pub(super) kept: Kept,
 }
 
-/// By the Raft index of a segment's last entry, and the number of the log. Only what a segment brought.
+/// The non-empty parts, by the Raft index of the segment's last entry and the log's number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SegmentOrigins(pub(super) BTreeMap<(u64, u32), SegmentPart>);
 
@@ -56,7 +56,7 @@ impl SegmentPart {
 }
 
 impl Known {
-    /// The open segment was closed: what it brought belongs to it.
+    /// Assigns the rows of the open segment to the segment that was just closed.
     pub(super) fn segment_closed(&mut self, index: u64) {
         let brought: Vec<LogId> =
             self.logs.iter().filter(|(_, origin)| !origin.open.is_empty()).map(|(log, _)| *log).collect();
@@ -73,7 +73,7 @@ impl Known {
         }
     }
 
-    /// A segment, the oldest, was removed: so are the rows of what it brought. What is covered stays covered.
+    /// Deletes the rows of the oldest segment, which was removed. Coverage is unchanged.
     pub(super) fn segment_removed(&mut self, index: u64, effects: &mut Vec<Effect>) {
         let later = self.segments.0.split_off(&(index + 1, 0));
         for ((segment, number), part) in std::mem::replace(&mut self.segments.0, later) {

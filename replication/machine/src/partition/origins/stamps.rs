@@ -1,7 +1,7 @@
-//! What batches are stamped with: few stamps, by number. The index row of a batch holds the number.
+//! Region stamps: the few region sets that index rows refer to by number.
 //!
-//! A stamp is what the namespace said. What a batch says itself stands in its header and narrows the stamp whenever
-//! it is read, so that no client can fill this table.
+//! A stamp holds the namespace's settings. A batch's own regions are in its header and narrow the stamp on each read,
+//! so that no client can fill this table.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::{CorruptState, Table};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KnownStamp {
     pub(super) stamp: Stamp,
-    /// The end of the log when it was last in force. Means nothing while it is.
+    /// The end of the log when the stamp was last current. Meaningless while it is current.
     pub(super) to: Offset,
 }
 
@@ -24,9 +24,9 @@ pub(super) struct KnownStamp {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Stamps {
     pub(super) rows: BTreeMap<u32, KnownStamp>,
-    /// The one in force; 0: none.
+    /// The number of the current stamp, or 0 for none.
     pub(super) current: u32,
-    /// The number that the next one gets.
+    /// The number for the next stamp.
     pub(super) next: u32,
 }
 
@@ -37,7 +37,7 @@ impl Default for Stamps {
 }
 
 impl Stamps {
-    /// Puts a stamp into force, or none. `false`: there are as many as may be.
+    /// Sets or clears the current stamp. Returns `false` if the limit on stamps is reached.
     pub(super) fn set(
         &mut self,
         stamp: Option<&Stamp>,
@@ -52,7 +52,7 @@ impl Stamps {
         }
         let again =
             self.rows.iter().find(|(_, known)| Some(&known.stamp) == stamp).map(|(number, _)| *number);
-        // The one in force may be needed no longer, and then makes room.
+        // The current stamp frees its slot if no retained batch can have it.
         let retires = self.current > 0 && end <= start;
         let held = self.rows.len() - usize::from(retires);
         if stamp.is_some() && again.is_none() && (held >= most || self.next == u32::MAX) {
@@ -78,7 +78,7 @@ impl Stamps {
         true
     }
 
-    /// The log starts here: no batch has a stamp that was last in force before.
+    /// Forgets the stamps that were last current before the log's start.
     pub(super) fn forget_below(&mut self, start: Offset, journal: &mut Journal) {
         let current = self.current;
         let gone = |number: u32, known: &KnownStamp| number != current && known.to <= start;

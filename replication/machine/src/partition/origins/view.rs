@@ -1,4 +1,4 @@
-//! What a partition knows of other regions, for those who look.
+//! Read access to a partition's geo-replication state.
 
 use meridian_geo_protocol::CoverageRow;
 use meridian_model::{Head, LogId, Offset, Region, Stamp};
@@ -6,24 +6,24 @@ use meridian_model::{Head, LogId, Offset, Region, Stamp};
 use super::Known;
 use crate::partition::PartitionMachine;
 
-/// What a partition knows of one foreign log.
+/// The local state of one origin log.
 #[derive(Clone, Copy, Debug)]
 pub struct OriginView<'a> {
-    /// Which.
+    /// The log id.
     pub log: LogId,
-    /// What index rows, and the keys of its rows, name it by.
+    /// The number by which index rows and row keys refer to the log.
     pub number: u32,
-    /// How much of it is here, and who may bring more.
+    /// How much of the log is covered, and which region may send more.
     pub coverage: &'a CoverageRow,
-    /// Below, its rows were trimmed here. What is covered from here on has rows.
+    /// The origin offset below which rows were trimmed. Everything covered from here on has rows.
     pub start: Offset,
-    /// Its head at the start.
+    /// The origin log's hash chain head at the start.
     pub start_head: Head,
-    /// The end of the last skip below the start behind which another history may begin unseen; 0: there was none.
+    /// The end of the last unverified skip below the start, which could hide a diverged history, or 0 if there is none.
     pub start_unverified_to: Offset,
-    /// Its batches that have rows.
+    /// The number of batch rows.
     pub batches: u64,
-    /// Its skipped ranges that have rows.
+    /// The number of skip rows.
     pub skips: u64,
 }
 
@@ -44,17 +44,17 @@ impl Known {
 }
 
 impl PartitionMachine {
-    /// The region that this partition is in. `None`: it was not told.
+    /// The partition's region, or `None` if it is not set.
     pub fn region(&self) -> Option<&Region> {
         self.origins.known.as_ref().map(|known| known.coverage.here())
     }
 
-    /// The control index of the regions in force; 0 before the first.
+    /// The control index of the current region settings, or 0 before the first.
     pub fn regions_control_index(&self) -> u64 {
         self.origins.known.as_ref().map_or(0, |known| known.control_index)
     }
 
-    /// What batches are stamped with now. `None`: they are not.
+    /// The stamp for new batches, or `None` if they are not stamped.
     pub fn stamp_in_force(&self) -> Option<&Stamp> {
         self.origins.stamp().and_then(|number| self.stamp(number))
     }
@@ -65,18 +65,18 @@ impl PartitionMachine {
         known.stamps.rows.get(&number).map(|known| &known.stamp)
     }
 
-    /// What is known of a foreign log, closed ones included.
+    /// The state of an origin log, open or closed.
     pub fn origin(&self, log: LogId) -> Option<OriginView<'_>> {
         self.origins.known.as_ref()?.view(log)
     }
 
-    /// Every foreign log, in order of ids, closed ones included.
+    /// Every origin log, open or closed, in order of ids.
     pub fn origins(&self) -> impl Iterator<Item = OriginView<'_>> {
         let known = self.origins.known.iter();
         known.flat_map(|known| known.logs.keys().filter_map(|log| known.view(*log)))
     }
 
-    /// The foreign log that index rows name by this number.
+    /// The origin log that index rows refer to by this number.
     pub fn origin_of(&self, number: u32) -> Option<LogId> {
         let known = self.origins.known.as_ref()?;
         known.logs.iter().find(|(_, origin)| origin.number == number).map(|(log, _)| *log)

@@ -1,17 +1,17 @@
-//! Applying commands about shared subscriptions.
+//! Applies the commands of replicated subscriptions.
 
-use meridian_geo_protocol::{AckSet, AckState, Joined, Told};
+use meridian_geo_protocol::{AckSet, AckState, AckUpdate, Joined};
 use meridian_model::{Region, SubscriptionId};
 
 use super::JoinOutcome;
 use crate::command::{SharingCommand, StartAt, SubscriptionCommand};
 use crate::partition::{PartitionMachine, PartitionReply, SettleOutcome, SubscriptionRefusal};
-use crate::{At, Effect};
+use crate::{Effect, EntryId};
 
 impl PartitionMachine {
     pub(in crate::partition) fn apply_sharing(
         &mut self,
-        at: At,
+        at: EntryId,
         command: &SharingCommand,
         effects: &mut Vec<Effect>,
     ) -> PartitionReply {
@@ -28,16 +28,16 @@ impl PartitionMachine {
         done.unwrap_or_else(PartitionReply::SubscriptionRefused)
     }
 
-    /// One that is new is shared from its first moment: no ack can be missed.
+    /// A new subscription is replicated from its creation, so that no ack can be missed.
     fn set_shared(
         &mut self,
-        at: At,
+        at: EntryId,
         here: &Region,
         born: Option<&AckSet>,
         set: &SubscriptionCommand,
         effects: &mut Vec<Effect>,
     ) -> PartitionReply {
-        // What is settled from the beginning is judged by the log as it is now.
+        // The initially settled set is derived from the current log.
         let base = match set {
             SubscriptionCommand::SetSubscription { start, .. } => {
                 born.map(|told| self.settled_below(*start, told))
@@ -52,7 +52,7 @@ impl PartitionMachine {
         {
             let mut state = AckState::unknown(here.clone());
             if let Some(base) = base {
-                // It is unknown, and there is one range for each log.
+                // This cannot fail: the state is new, and there is one range per log.
                 let _ = state.create(base);
             }
             self.sharing.insert(*id, state);
@@ -60,7 +60,8 @@ impl PartitionMachine {
         reply
     }
 
-    /// Everything below a place, in the words of all regions. `told` is by whoever read where an offset lies.
+    /// Everything below a start position, in origin offsets. `told` is the proposer's translation of an explicit
+    /// offset.
     fn settled_below(&self, place: StartAt, told: &AckSet) -> AckSet {
         match place {
             StartAt::Latest => {
@@ -77,7 +78,7 @@ impl PartitionMachine {
 
     fn acked(
         &mut self,
-        at: At,
+        at: EntryId,
         acks: &[AckSet],
         of: &SubscriptionCommand,
         effects: &mut Vec<Effect>,
@@ -101,7 +102,7 @@ impl PartitionMachine {
 
     fn begin_epoch(
         &mut self,
-        at: At,
+        at: EntryId,
         id: SubscriptionId,
         above: u64,
         seek: Option<&(StartAt, AckSet)>,
@@ -121,13 +122,13 @@ impl PartitionMachine {
         Ok(PartitionReply::EpochBegun { counter, floor: view.floor(), seek_epoch: view.seek_epoch() })
     }
 
-    /// Under a higher epoch the lanes begin anew, at the oldest message: what is acked in that epoch is not what was
-    /// settled here before. Whoever leads settles what is, once it has read, and by that move nothing from an older epoch.
+    /// A higher epoch restarts the cursor at the oldest message, because its acks differ from what was settled here
+    /// before. The leader then reads the log and settles what is acked, so nothing carries over from an older epoch.
     fn join_acks(
         &mut self,
-        at: At,
+        at: EntryId,
         id: SubscriptionId,
-        told: &Told,
+        told: &AckUpdate,
     ) -> Result<PartitionReply, SubscriptionRefusal> {
         let joined = self.sharing.join(id, told).ok_or(SubscriptionRefusal::NotShared)?;
         if joined == Joined::Adopted && !planted!(AdoptsWithoutMoving) {

@@ -1,10 +1,9 @@
-//! Subscriptions that regions share: what is acked anywhere, by origin log, and which region is the active one (GEO-4).
+//! Replicated subscriptions: the acks of all regions by origin log, and the active region (GEO-4).
 //!
-//! The lanes of a subscription say what is settled *here*, by offsets of this log; the state here says what is acked in
-//! *any* region, by offsets that mean the same everywhere. The active region writes both in one step. Elsewhere whoever
-//! leads settles now and then what is acked, so that retention goes on. When such a region becomes the active one, it
-//! delivers from its floor, and whoever reads the log for consumers passes over what is acked: whatever came first, a
-//! message or its ack.
+//! A subscription's lanes record what is settled *here*, in local offsets. This state records what is acked in *any*
+//! region, in origin offsets. The active region updates both atomically. In other regions the leader periodically
+//! settles what is acked, so that retention proceeds. When such a region becomes active, it delivers from its floor and
+//! skips acked messages, whether the message or its ack arrived first.
 
 mod commands;
 mod restore;
@@ -15,7 +14,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use meridian_geo_protocol::acks::AckRefused;
-use meridian_geo_protocol::{AckSet, AckState, Joined, Told};
+use meridian_geo_protocol::{AckSet, AckState, AckUpdate, Joined};
 use meridian_model::{LogId, OffsetRange, SubscriptionId};
 use serde::{Deserialize, Serialize};
 
@@ -24,29 +23,29 @@ use super::PartitionMachine;
 use super::journal::Journal;
 use crate::{Effect, Table};
 
-/// What became of something that another region told.
+/// The result of merging ack state from another region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JoinOutcome {
-    /// It was of a lower epoch.
+    /// It had a lower epoch and was ignored.
     Dropped,
-    /// So many offsets are new.
+    /// It added this many offsets.
     United(u64),
-    /// It was of a higher epoch, which is in force from now on.
+    /// It had a higher epoch, which is now the current one.
     Adopted,
-    /// It was a part of something of which all is needed.
+    /// It was partial, but the whole state is needed.
     AskWhole,
 }
 
-/// A shared subscription.
+/// The state of a replicated subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Shared {
     state: AckState,
-    /// Messages that were acked here and are not in the state, because it had too many holes. Other regions would deliver
-    /// them again.
+    /// The number of messages acked here that are not in `state`, because it had too many ranges. Other regions would
+    /// deliver them again.
     untold: u64,
 }
 
-/// Every shared subscription of a partition.
+/// Every replicated subscription of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sharing {
     rows: BTreeMap<SubscriptionId, Shared>,
@@ -54,12 +53,12 @@ pub(super) struct Sharing {
 }
 
 impl Sharing {
-    /// For the core row: how many there are.
+    /// The number of subscriptions, for the core row.
     pub(super) fn len(&self) -> u64 {
         self.rows.len() as u64
     }
 
-    /// Whether consumers of another region have the subscription, or it is not known yet who has.
+    /// Whether another region is the active one, or the active region is not yet known.
     pub(super) fn is_passive(&self, id: SubscriptionId) -> bool {
         self.rows.get(&id).is_some_and(|shared| !shared.state.is_active()) && !planted!(PassiveSettles)
     }
@@ -76,7 +75,7 @@ impl Sharing {
         self.rows.insert(id, shared);
     }
 
-    /// A subscription was dropped, with all that is remembered of it.
+    /// Removes the state of a deleted subscription.
     pub(super) fn forget(&mut self, id: SubscriptionId) {
         if let Some(shared) = self.rows.remove(&id) {
             self.delete_ranges(id, shared.state.acked());
@@ -84,7 +83,7 @@ impl Sharing {
         }
     }
 
-    /// Consumers acked these here. Beyond the bound of ranges it is not remembered for other regions: consumers go on.
+    /// Records local acks. Above the limit on ranges they are not recorded for other regions, and consumers continue.
     fn ack(&mut self, id: SubscriptionId, acks: &AckSet) {
         let Some(shared) = self.rows.get_mut(&id) else { return };
         let all = acks.logs().flat_map(|(log, ranges)| ranges.iter().map(move |range| (log, range)));
@@ -96,12 +95,12 @@ impl Sharing {
                 Err(_) => {}
             }
         }
-        // Whoever leads tells by what it told before: what is to be told is no part of what is replicated.
+        // The leader derives deltas from what it sent before, so pending deltas are not replicated state.
         drop(shared.state.take_delta());
         self.write(id);
     }
 
-    fn join(&mut self, id: SubscriptionId, told: &Told) -> Option<Joined> {
+    fn join(&mut self, id: SubscriptionId, told: &AckUpdate) -> Option<Joined> {
         let shared = self.rows.get_mut(&id)?;
         let before = shared.state.acked().clone();
         let joined = shared.state.join(told);
@@ -130,7 +129,7 @@ impl Sharing {
         Ok(())
     }
 
-    /// Writes all ranges anew.
+    /// Rewrites all ranges.
     fn replace(&mut self, id: SubscriptionId, before: &AckSet) {
         let after = self.rows.get(&id).map(|shared| shared.state.acked().clone()).unwrap_or_default();
         if after != *before {
@@ -162,7 +161,7 @@ fn touching(acked: &AckSet, log: LogId, range: OffsetRange) -> Vec<OffsetRange> 
     acked.of(log).map(|known| known.touching(range).collect()).unwrap_or_default()
 }
 
-/// A range was added: those that it touched are one with it now.
+/// Rewrites the rows after a range was added and merged with those that it touched.
 fn rewrite(
     journal: &mut Journal,
     id: SubscriptionId,
@@ -180,17 +179,17 @@ fn rewrite(
 }
 
 impl PartitionMachine {
-    /// What is known of a subscription that regions share. `None`: it is not shared.
+    /// The ack state of a replicated subscription, or `None` if it is not replicated.
     pub fn shared(&self, id: SubscriptionId) -> Option<&AckState> {
         self.sharing.rows.get(&id).map(|shared| &shared.state)
     }
 
-    /// Those that regions share, in order of ids.
+    /// The replicated subscriptions, in order of ids.
     pub fn shared_subscriptions(&self) -> impl Iterator<Item = (SubscriptionId, &AckState)> {
         self.sharing.rows.iter().map(|(id, shared)| (*id, &shared.state))
     }
 
-    /// Messages acked here that other regions are not told of, because there are too many holes.
+    /// The number of local acks that other regions do not receive, because there were too many acked ranges.
     pub fn untold_acks(&self, id: SubscriptionId) -> u64 {
         self.sharing.rows.get(&id).map_or(0, |shared| shared.untold)
     }

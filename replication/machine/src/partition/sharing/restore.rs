@@ -1,4 +1,4 @@
-//! Making shared subscriptions of their rows, and refusing rows that no machine wrote.
+//! Restores replicated subscriptions from their rows, and validates them.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub(in crate::partition) struct FoundSharing {
 }
 
 impl FoundSharing {
-    /// Takes up a row, if it is one of ours.
+    /// Decodes a row of one of this module's tables. Returns `false` for any other table.
     pub(in crate::partition) fn add(&mut self, row: &Row) -> Result<bool, CorruptState> {
         let malformed = CorruptState::length(row.table);
         match row.table {
@@ -41,7 +41,8 @@ impl FoundSharing {
         self.heads.is_empty() && self.acked.is_empty()
     }
 
-    /// What these rows make. `expected`: how many there are; `is_known`: whether there is such a subscription.
+    /// Builds the state from these rows. `expected` is the stored count, and `is_known` tells whether a subscription
+    /// exists.
     pub(in crate::partition) fn restore(
         mut self,
         expected: u64,
@@ -49,25 +50,25 @@ impl FoundSharing {
     ) -> Result<Sharing, CorruptState> {
         let wrong = |table, why| Err(CorruptState::row(table, why));
         if self.heads.len() as u64 != expected || !self.heads.keys().all(|id| is_known(*id)) {
-            return wrong(Table::Sharing, "one is missing, or is of no subscription");
+            return wrong(Table::Sharing, "a row is missing, or its subscription does not exist");
         }
         let mut shared = BTreeMap::new();
         for (id, head) in self.heads {
             let (acked, rows) = self.acked.remove(&id).unwrap_or_default();
             let counter = head.epoch.as_ref().map_or(0, |epoch| epoch.counter);
             CorruptState::countable(Table::Sharing, [counter, head.untold])?;
-            // Ranges that touch each other would have become one.
+            // Ranges that touch would have been merged.
             if acked.ranges() as u32 != rows
                 || rows != head.ranges
                 || acked.ranges() > limits::GEO_ACK_RANGES_MAX
             {
-                return wrong(Table::Acked, "a range is missing, or is not apart from another one");
+                return wrong(Table::Acked, "a range is missing or touches another range");
             }
             shared.insert(id, head.state(acked));
         }
         match self.acked.is_empty() {
             true => Ok(Sharing { rows: shared, journal: Journal::default() }),
-            false => wrong(Table::Acked, "of no shared subscription"),
+            false => wrong(Table::Acked, "the subscription is not replicated"),
         }
     }
 }

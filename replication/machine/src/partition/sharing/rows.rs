@@ -1,4 +1,4 @@
-//! Rows of shared subscriptions. Keys are big-endian, so that the ranges of one subscription lie together and in order.
+//! The rows of replicated subscriptions. Keys are big-endian, so that ranges are adjacent and ordered.
 
 use meridian_geo_protocol::{AckEpoch, AckState};
 use meridian_model::{LogId, Offset, OffsetRange, Region, SubscriptionId};
@@ -39,12 +39,12 @@ pub(super) fn read_range(
     if from < to { Ok((id, log, OffsetRange { from, to })) } else { Err(OutOfBytes) }
 }
 
-/// What the row of a shared subscription says: everything but the ranges.
+/// The row of a replicated subscription, which has everything but the ranges.
 pub(super) struct Head {
     pub(super) here: Region,
     pub(super) epoch: Option<AckEpoch>,
     pub(super) untold: u64,
-    /// How many ranges there are, so that a lost one is noticed.
+    /// The number of ranges, so that a lost row is detected.
     pub(super) ranges: u32,
 }
 

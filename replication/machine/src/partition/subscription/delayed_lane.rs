@@ -1,9 +1,9 @@
-//! The delayed lane: messages in order of their time and then of offsets, a floor, and what is settled above it.
+//! A subscription's cursor over delayed messages, which are ordered by due time and then by offset.
 //!
-//! What is pending are rows on disk that the machine cannot read. It knows which messages it was told are settled,
-//! and the leader, who reads the rows, says when there is none left before a place: then the floor goes there.
-//! No message is ever appended before a floor. A floor's time has come; a message that is appended later is delayed
-//! only if its time is later than the stamp, and stamps do not go back.
+//! Pending messages are rows on disk, which the state machine cannot read. It knows which messages were settled, and
+//! the leader, which reads the rows, raises the floor when none is pending below it. No message is ever appended below
+//! the floor: the floor's time has passed, a new message is delayed only if it is due after its append time, and
+//! timestamps never decrease.
 
 use std::collections::BTreeMap;
 
@@ -14,28 +14,27 @@ use super::journal::Journal;
 use super::keys;
 use crate::Table;
 
-/// What is settled among delayed messages.
+/// The floor of the delayed messages, and the settled ranges above it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DelayedLane {
-    /// Messages below this offset are not delivered from this lane: where the subscription began, or went to.
+    /// The offset at which the subscription started or last sought. Delayed messages below it are not delivered.
     pub(super) from: Offset,
     /// Delayed messages below `from`, since the log began.
     pub(super) before: u64,
-    /// Everything before this place is settled.
+    /// Everything before this position is settled.
     pub(super) floor: Place,
-    /// What is settled from the floor on, by time.
+    /// The settled ranges from the floor on, by due time.
     pub(super) settled: BTreeMap<UnixMs, OffsetRanges>,
-    /// How many ranges these are.
+    /// The number of those ranges.
     pub(super) ranges: usize,
     /// Messages settled since the lane began at `from`, before the floor and after it.
     pub(super) messages: u64,
-    /// Whether that number can be believed: not after a backlog was dropped in which it is not known what was
-    /// settled already.
+    /// Whether `messages` is exact. It is not after a backlog was dropped of which an unknown part was already settled.
     pub(super) exact: bool,
 }
 
 impl DelayedLane {
-    /// Everything from this offset on is pending, and so many delayed messages lie below it.
+    /// A lane in which everything from `from` on is pending, with `before` delayed messages below it.
     pub(super) fn at(from: Offset, before: u64) -> Self {
         Self { from, before, exact: true, ..Self::default() }
     }
@@ -82,7 +81,7 @@ impl DelayedLane {
         new
     }
 
-    /// Everything before this place is settled: what was known of it is forgotten.
+    /// Raises the floor, and forgets the ranges below it.
     pub(super) fn raise_floor(&mut self, id: SubscriptionId, floor: Place, journal: &mut Journal) {
         if floor <= self.floor {
             return;
@@ -96,8 +95,8 @@ impl DelayedLane {
         self.cut(id, floor.deliver_at, floor.offset, journal);
     }
 
-    /// A dropped backlog: messages below this offset cannot be delivered any more, whatever their time.
-    /// `before` is how many delayed messages lie below it since the log began.
+    /// Drops a backlog: messages below `from` are no longer delivered, whenever they are due. `before` is the number of
+    /// delayed messages below it since the log began.
     pub(super) fn raise_from(
         &mut self,
         id: SubscriptionId,
@@ -112,13 +111,13 @@ impl DelayedLane {
         (self.from, self.before) = (from, before);
     }
 
-    /// Some of those that were settled before the floor may lie below `from` now: how many nobody knows.
+    /// Marks the count as inexact, because an unknown number of settled messages may now lie below `from`.
     pub(super) fn lose_count(&mut self) {
         self.messages = self.settled.values().map(OffsetRanges::offsets).sum();
         self.exact = false;
     }
 
-    /// Takes what lies below an offset out of the set of one time.
+    /// Removes the offsets below `below` from the ranges of one due time.
     fn cut(&mut self, id: SubscriptionId, deliver_at: UnixMs, below: Offset, journal: &mut Journal) {
         let Some(set) = self.settled.get_mut(&deliver_at) else { return };
         let ranges = set.ranges();
@@ -137,7 +136,7 @@ impl DelayedLane {
         }
     }
 
-    /// Goes on elsewhere, and forgets what was settled.
+    /// Restarts at a new position, and forgets what was settled.
     pub(super) fn restart(&mut self, id: SubscriptionId, from: Offset, before: u64, journal: &mut Journal) {
         self.delete_rows(id, journal);
         *self = Self::at(from, before);

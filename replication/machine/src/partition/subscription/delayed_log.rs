@@ -1,9 +1,9 @@
-//! Which batches of the log are delayed: rows on disk, and in memory only how many.
+//! The index of delayed batches: rows on disk, with only their counts in memory.
 //!
-//! A batch's two rows live as long as its messages, so that a seek, or a subscription that begins at the oldest
-//! message, finds them. A trim leaves them behind, below the log's start, where they mean nothing; the leader, who
-//! can read them, has them removed a bounded number at a time (`SweepDelayed`). The machine removes only what lies
-//! below the start, whatever it is told to, so the rows from the start on are exactly as many as it counts.
+//! A batch's two rows live as long as its messages, so that a seek or a new subscription can find them. A trim leaves
+//! them behind, below the log's start, where they are ignored. The leader, which can read them, has a bounded number
+//! removed at a time (`SweepDelayed`). The state machine removes only rows below the start, whatever the command lists,
+//! so its counts of the remaining rows stay exact.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ pub(super) struct DelayedLog {
 }
 
 impl DelayedLog {
-    /// A batch is stored that is due later than now.
+    /// Records a batch that is due in the future.
     pub(super) fn store(&mut self, first: Place, count: u32, journal: &mut Journal) {
         journal.insert(Table::DelayedByTime, keys::by_time(first), count.to_le_bytes().to_vec());
         let value =
@@ -45,7 +45,7 @@ impl DelayedLog {
         self.messages += u64::from(count);
     }
 
-    /// The open segment was closed.
+    /// Records the counts of the segment that was just closed.
     pub(super) fn close(&mut self, index: u64, journal: &mut Journal) {
         let closed = std::mem::take(&mut self.open);
         if closed.batches > 0 {
@@ -55,7 +55,7 @@ impl DelayedLog {
         }
     }
 
-    /// A segment, the oldest, was removed.
+    /// Removes the counts of the oldest segment.
     pub(super) fn remove(&mut self, index: u64, journal: &mut Journal) {
         if let Some(removed) = self.segments.remove(&index) {
             self.trimmed += removed.messages;
@@ -83,14 +83,14 @@ impl DelayedLog {
 /// A delayed batch, as the leader reads it from its row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DelayedBatch {
-    /// Its first message.
+    /// The position of its first message.
     pub first: Place,
     /// Messages in it.
     pub count: u32,
 }
 
 impl DelayedBatch {
-    /// From a row of `Table::DelayedByTime`.
+    /// Decodes a row of `Table::DelayedByTime`.
     pub fn by_time(key: &[u8], value: &[u8]) -> Result<Self, CorruptState> {
         let read = || {
             let mut reader = Reader::new(key);
@@ -104,7 +104,7 @@ impl DelayedBatch {
         read().map_err(CorruptState::length(Table::DelayedByTime))
     }
 
-    /// From a row of `Table::DelayedByOffset`, with the number of delayed messages before it since the log began.
+    /// Decodes a row of `Table::DelayedByOffset`, with the number of delayed messages before it since the log began.
     pub fn by_offset(key: &[u8], value: &[u8]) -> Result<(Self, u64), CorruptState> {
         let read = || -> Result<_, OutOfBytes> {
             let mut reader = Reader::new(key);

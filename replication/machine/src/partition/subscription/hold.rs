@@ -1,89 +1,89 @@
-//! What retention must not remove, and what becomes of a backlog that it removes all the same.
+//! Determines which messages hold back retention, and accounts for a backlog that is dropped anyway.
 //!
-//! A message that is needed beyond its segment's life holds back the whole segment, and every later one, unless its
-//! batch was carried up the log ([`super::relocation`]).
+//! A message that is still needed holds back its whole segment and every later one, unless its batch was relocated
+//! ([`super::relocation`]).
 
 use meridian_model::{Offset, OffsetRange, SubscriptionId, UnixMs};
 use serde::{Deserialize, Serialize};
 
 use super::PartitionMachine;
 use super::journal::Journal;
-use super::state::{Dropped, Subscription};
+use super::state::{DroppedMessages, Subscription};
 use crate::command::LiveDelayed;
 
-/// What a trim says about subscriptions.
+/// The subscription-related parameters of a trim.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::partition) struct Waits<'a> {
     pub(in crate::partition) live_delayed: Option<LiveDelayed>,
     pub(in crate::partition) drop_backlog: bool,
-    /// Subscriptions for which nothing stays.
+    /// The non-durable subscriptions.
     pub(in crate::partition) fleeting: &'a [SubscriptionId],
 }
 
 impl Waits<'_> {
-    /// Whether something stays for this subscription, unless all of the backlog is dropped.
+    /// Whether the subscription holds back retention, unless backlogs are dropped.
     fn is_durable(self, sub: &Subscription) -> bool {
         !self.fleeting.contains(&sub.id) || planted!(FleetingHolds)
     }
 
-    /// Whether messages stay that this subscription has not settled.
+    /// Whether this trim keeps the subscription's unsettled messages.
     pub(super) fn is_waited_for(self, sub: &Subscription) -> bool {
         self.is_durable(sub) && !self.drop_backlog
     }
 }
 
-/// What held a trim back.
+/// The message that held back a trim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrimHold {
-    /// The first offset that must stay.
+    /// The first offset that must be retained.
     pub offset: Offset,
-    /// Why.
-    pub by: HeldBy,
+    /// The reason.
+    pub by: HoldReason,
 }
 
-/// Who waits for a message.
+/// Why a message must be retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HeldBy {
-    /// A subscription, in its main lane.
+pub enum HoldReason {
+    /// It is unsettled in this subscription's main lane.
     Unsettled(SubscriptionId),
-    /// A delayed message, for some subscription.
+    /// It is a delayed message that some subscription still needs.
     Delayed,
-    /// A dead letter on its way.
+    /// It is a dead letter in flight.
     DeadLetter(SubscriptionId),
 }
 
-/// What a subscription lost to the backlog policy.
+/// The backlog that a subscription lost in one trim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DroppedBacklog {
     /// The subscription.
     pub id: SubscriptionId,
-    /// What was not settled in the main lane, in order. Delayed messages that were not passed yet are among it.
+    /// The unsettled ranges of the main lane, in order. They include delayed messages that were not yet passed over.
     pub ranges: Vec<OffsetRange>,
-    /// How many messages of the main lane these are.
+    /// The number of main-lane messages in those ranges.
     pub messages: u64,
     /// Whether delayed messages may be among what was lost.
     pub delayed: bool,
 }
 
 impl PartitionMachine {
-    /// The lowest message that must stay where it was appended.
+    /// The lowest message that must stay in its original segment.
     ///
-    /// The bound for delayed messages is what the leader read, and is safe as long as nothing that was settled then is
-    /// live again: an entry that makes it so (a seek back, a subscription that begins in the past) is remembered,
-    /// and a bound from before it is not believed. What is appended after the leader read lies beyond the bound.
-    /// Without a bound the first segment with delayed messages is held.
+    /// The bound for delayed messages comes from the leader's scan. It is safe unless a settled message has become
+    /// pending again, so the entry that causes this (a seek back, or a subscription that starts in the past) is
+    /// remembered, and an older scan is ignored. Messages appended after the scan lie beyond the bound. Without a
+    /// bound, the first segment with delayed messages is held.
     pub(in crate::partition) fn hold(&self, waits: Waits<'_>) -> Option<TrimHold> {
         let subs = self.subscriptions.rows.values();
         let durable = subs.clone().filter(|sub| waits.is_durable(sub));
         let letters = subs.flat_map(|sub| {
-            let by = HeldBy::DeadLetter(sub.id);
+            let by = HoldReason::DeadLetter(sub.id);
             sub.outbox.places().map(move |place| TrimHold { offset: place.offset, by })
         });
         let letters = letters.filter(|hold| self.relocated.holding(hold.offset).is_none());
         let letters = letters.filter(|_| !planted!(TrimsDeadLetters));
         let unsettled = durable.map(|sub| TrimHold {
             offset: self.first_unsettled_in_place(sub),
-            by: HeldBy::Unsettled(sub.id),
+            by: HoldReason::Unsettled(sub.id),
         });
         let unsettled = unsettled.filter(|_| !planted!(TrimsUnsettled)).chain(self.delayed_hold(waits));
         letters.chain(unsettled.filter(|_| !waits.drop_backlog)).min_by_key(|hold| hold.offset)
@@ -94,11 +94,11 @@ impl PartitionMachine {
             return None;
         }
         let offset = self.live_delayed(waits).or_else(|| self.first_segment_delayed(waits));
-        offset.map(|offset| TrimHold { offset, by: HeldBy::Delayed })
+        offset.map(|offset| TrimHold { offset, by: HoldReason::Delayed })
     }
 
-    /// Below this no durable subscription waits for a delayed message, by what the leader read and by what failed: a
-    /// message that failed is live, whatever was read. `None`: it is not known.
+    /// The offset below which no durable subscription needs a delayed message, or `None` if that is unknown. A message
+    /// with failed attempts is needed, whatever the leader's scan found.
     fn live_delayed(&self, waits: Waits<'_>) -> Option<Offset> {
         let read = waits.live_delayed.filter(|live| self.is_believed(live))?.from;
         let durable = self.subscriptions.rows.values().filter(|sub| waits.is_durable(sub));
@@ -112,8 +112,7 @@ impl PartitionMachine {
         range.contains(&live.as_of) || planted!(BelievesOldBound)
     }
 
-    /// Where the first segment begins that has delayed messages, of those from which a durable subscription could take
-    /// one.
+    /// The start of the first segment with delayed messages that a durable subscription could still need.
     fn first_segment_delayed(&self, waits: Waits<'_>) -> Option<Offset> {
         let durable = self.subscriptions.rows.values().filter(|sub| waits.is_durable(sub));
         let from = durable.map(|sub| sub.delayed.from).min()?;
@@ -127,7 +126,7 @@ impl PartitionMachine {
         (self.core.end > from && self.subscriptions.delayed.open.messages > 0).then_some(begin)
     }
 
-    /// After a trim: what subscriptions waited for below the start counts as settled.
+    /// After a trim, marks the unsettled messages below the log's start as settled.
     pub(in crate::partition) fn drop_backlog(&mut self, waits: Waits<'_>) -> Vec<DroppedBacklog> {
         let start = self.start();
         let further_up = self.relocated.iter().take_while(|batch| batch.base < start);
@@ -135,10 +134,10 @@ impl PartitionMachine {
             || self.live_delayed(waits).is_none_or(|live| live < start);
         let subs = &mut self.subscriptions;
         let before = subs.delayed.trimmed;
-        // For the others nothing went for which they wait.
+        // The other subscriptions lost nothing that they need.
         let lose = subs.rows.values_mut().filter(|sub| waits.drop_backlog || !waits.is_durable(sub));
         let lost = lose.filter_map(|sub| {
-            // What the leader read was not about those that are not durable.
+            // The leader's scan did not cover non-durable subscriptions.
             let delayed_may_go = delayed_may_go || !waits.is_durable(sub);
             let lost = sub.drop_below(start, before, delayed_may_go, &mut subs.journal);
             subs.journal.update(crate::Table::Subscription, super::keys::subscription(sub.id), sub.row());
@@ -153,7 +152,7 @@ impl Subscription {
         self.attempts.keys().filter(|place| place.is_delayed()).map(|place| place.offset)
     }
 
-    /// The log begins at `start` now, with so many delayed messages before it.
+    /// Drops the backlog below the new log start, which has `delayed_before` delayed messages before it.
     fn drop_below(
         &mut self,
         start: Offset,
@@ -162,13 +161,13 @@ impl Subscription {
         journal: &mut Journal,
     ) -> Option<DroppedBacklog> {
         let raises = delayed_may_go && self.delayed.from < start;
-        // The number before `from` was told; that none is between is believed for counting alone.
+        // `before` came from the proposer, so it is trusted only for counting.
         let delayed = raises && self.delayed.before < delayed_before;
         let range = OffsetRange::new(self.main.floor, start);
         let ranges = self.main.unsettled(range);
         self.forget_attempts(UnixMs(0), range, journal);
         let offsets = self.main.settle(self.id, range, journal);
-        // The reader passes delayed messages in order: when it is beyond the start it passed all of them.
+        // The reader passes over delayed messages in order, so once it is beyond the start it has passed all of these.
         let passed = self.main.passed.max(delayed_before);
         let messages = offsets.saturating_sub(passed - self.main.passed);
         self.main.passed = passed;
@@ -184,7 +183,7 @@ impl Subscription {
             }
         }
         if !range.is_empty() && !planted!(DropNotRecorded) {
-            self.dropped = Dropped { range, messages: self.dropped.messages + messages };
+            self.dropped = DroppedMessages { range, messages: self.dropped.messages + messages };
         }
         let lost = DroppedBacklog { id: self.id, ranges, messages, delayed };
         Some(lost).filter(|lost| delayed || !lost.ranges.is_empty())

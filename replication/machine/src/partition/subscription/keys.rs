@@ -1,4 +1,4 @@
-//! The keys of rows about subscriptions: big-endian, so that a subscription's rows lie together and in order.
+//! The keys of subscription rows: big-endian, so that a subscription's rows are adjacent and ordered.
 
 use meridian_model::{LogId, Offset, Place, SubscriptionId, UnixMs};
 
@@ -13,7 +13,7 @@ pub(super) fn read_subscription(key: &[u8]) -> Result<SubscriptionId, OutOfBytes
     key.try_into().map(|id| SubscriptionId(u64::from_be_bytes(id))).map_err(|_| OutOfBytes)
 }
 
-/// By subscription and place. 24 bytes.
+/// By subscription, due time and offset. 24 bytes.
 pub(super) fn place(id: SubscriptionId, place: Place) -> Vec<u8> {
     [id.0, place.deliver_at.0, place.offset.0].map(u64::to_be_bytes).concat()
 }

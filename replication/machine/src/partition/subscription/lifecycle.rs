@@ -1,4 +1,4 @@
-//! Making, changing, owning and dropping a subscription, as the control group and the leader say.
+//! Creates, updates and deletes subscriptions, and sets their owners.
 
 use meridian_model::subscription::SubscriptionRules;
 use meridian_model::{ConsumerId, SubscriptionId};
@@ -7,19 +7,19 @@ use super::state::Subscription;
 use super::{PartitionMachine, PartitionReply, SubscriptionBound, SubscriptionRefusal, Subscriptions, keys};
 use crate::command::StartAt;
 use crate::partition::Bounds;
-use crate::{At, Table};
+use crate::{EntryId, Table};
 
 impl PartitionMachine {
     pub(super) fn set_subscription(
         &mut self,
-        at: At,
+        at: EntryId,
         control_index: u64,
         id: SubscriptionId,
         rules: &SubscriptionRules,
         start: StartAt,
     ) -> Result<PartitionReply, SubscriptionRefusal> {
         if let Some(current) = self.subscriptions.gone.get(&id) {
-            // An id is one life. Whatever is said of it after its end was said before.
+            // Ids are never reused, so a command for a deleted id is stale.
             return Err(SubscriptionRefusal::StaleControl { current: *current });
         }
         if let Some(sub) = self.subscriptions.rows.get_mut(&id) {
@@ -49,7 +49,7 @@ impl Subscription {
             return Err(SubscriptionRefusal::StaleControl { current: self.control_index });
         }
         if rules.kind != self.rules.kind {
-            // Whoever owned it under the old kind must not pass for an owner under a later one.
+            // An owner under the old kind must not be accepted under the new one.
             self.owner = None;
             self.owner_epoch += 1;
         }
@@ -59,8 +59,8 @@ impl Subscription {
 }
 
 impl Subscriptions {
-    /// Removes a subscription with all its rows, dead letters on their way too: whoever wants these to arrive drops it
-    /// when the outbox is empty. One that is not there is remembered as dropped all the same.
+    /// Removes a subscription and all its rows, including dead letters in flight. To keep those, wait until the outbox
+    /// is empty. An unknown subscription is also remembered as deleted.
     pub(super) fn drop_subscription(
         &mut self,
         control_index: u64,
@@ -92,7 +92,7 @@ impl Subscriptions {
         Ok(PartitionReply::SubscriptionDropped { dead_letters })
     }
 
-    /// The owner changes, or comes back: acks for deliveries to an earlier one are refused from here on (SUB-3).
+    /// Sets the owner under a new epoch. Acks for deliveries to an earlier owner are refused from then on (SUB-3).
     pub(super) fn own(
         &mut self,
         id: SubscriptionId,

@@ -1,7 +1,7 @@
-//! The main lane: messages in order of offsets, a floor, and what is settled above it.
+//! A subscription's main cursor: an ack floor, and the individually settled ranges above it.
 //!
-//! One row for each settled range, by its first offset: a settlement writes rows for the ranges it touches, and no
-//! more, however many holes there are.
+//! Each range is one row, keyed by its first offset. A settlement writes only the rows of the ranges that it touches,
+//! however many there are in total.
 
 use meridian_model::{Offset, OffsetRange, OffsetRanges, Place, SubscriptionId};
 
@@ -9,21 +9,21 @@ use super::journal::Journal;
 use super::keys;
 use crate::Table;
 
-/// What is settled among messages that are delivered in order of offsets.
+/// The settled state of the messages that are delivered in offset order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct MainLane {
-    /// Everything below is settled; the message here, if there is one, is not.
+    /// The first unsettled offset.
     pub(super) floor: Offset,
-    /// What is settled above: no range begins at the floor.
+    /// The settled ranges above the floor. None begins at the floor.
     pub(super) settled: OffsetRanges,
-    /// How many offsets these are.
+    /// The number of offsets in those ranges.
     pub(super) above: u64,
-    /// Delayed messages among all that is settled, below the floor and above: told by the reader as it passes.
+    /// The number of delayed messages among all settled offsets, as reported by the reader that passes over them.
     pub(super) passed: u64,
 }
 
 impl MainLane {
-    /// Nothing is settled from here on, and so many delayed messages lie below.
+    /// A lane with nothing settled from `floor` on, and `passed` delayed messages below it.
     pub(super) fn at(floor: Offset, passed: u64) -> Self {
         Self { floor, settled: OffsetRanges::new(), above: 0, passed }
     }
@@ -51,7 +51,7 @@ impl MainLane {
         let (mut whole, mut goes_on) = (range, false);
         for known in self.settled.touching(range) {
             whole = OffsetRange { from: whole.from.min(known.from), to: whole.to.max(known.to) };
-            // The row of the one that this goes on from becomes that of the whole.
+            // If this extends an existing range, that range's row is reused.
             match known.from <= range.from && range.from > self.floor {
                 true => goes_on = true,
                 false => journal.delete(Table::Settled, key(known)),
@@ -73,7 +73,7 @@ impl MainLane {
         new
     }
 
-    /// Goes on elsewhere, and forgets what was settled.
+    /// Restarts at a new position, and forgets what was settled.
     pub(super) fn restart(&mut self, id: SubscriptionId, floor: Offset, passed: u64, journal: &mut Journal) {
         self.delete_rows(id, journal);
         let settled = std::mem::take(&mut self.settled);

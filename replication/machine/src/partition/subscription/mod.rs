@@ -1,6 +1,6 @@
-//! Subscriptions: what is settled, what failed, what leaves for another topic, and who owns what.
+//! A partition's subscriptions: settled messages, failed attempts, dead letters and owners.
 //!
-//! Everything that must survive a leader is here; consumers, credit and leases are the leader's alone.
+//! This is the state that must survive a leader change. Consumers, credit and leases exist only on the leader.
 
 mod delayed_lane;
 mod delayed_log;
@@ -9,7 +9,6 @@ mod keys;
 mod lifecycle;
 mod main_lane;
 mod outbox;
-mod refusal;
 mod relocation;
 mod restore;
 mod seek;
@@ -27,47 +26,47 @@ use serde::{Deserialize, Serialize};
 pub use self::delayed_log::DelayedBatch;
 use self::delayed_log::DelayedLog;
 pub(super) use self::hold::Waits;
-pub use self::hold::{DroppedBacklog, HeldBy, TrimHold};
+pub use self::hold::{DroppedBacklog, HoldReason, TrimHold};
 pub use self::outbox::Destination;
-pub use self::refusal::{SubscriptionBound, SubscriptionRefusal};
-pub use self::relocation::Holds;
+pub use self::relocation::TrimHolds;
 pub(super) use self::restore::{FoundSubscriptions, Log};
 use self::settle::Now;
-pub use self::state::Dropped;
+pub use self::state::DroppedMessages;
 use self::state::Subscription;
 pub use self::view::{Backlog, SubscriptionView};
 use super::journal::{self, Journal};
 use super::{PartitionMachine, PartitionReply};
 use crate::command::{SettlePart, SubscriptionCommand};
-use crate::{At, Effect, Table};
+use crate::{Effect, EntryId, Table};
+pub use meridian_api::{SubscriptionBound, SubscriptionRefusal};
 
-/// What became of one part of a settlement.
+/// The result of one part of a settlement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SettleOutcome {
-    /// All of it is in force.
+    /// The whole part was applied.
     Applied,
-    /// Nothing of it is.
+    /// Nothing of the part was applied.
     Refused(SubscriptionRefusal),
 }
 
-/// Numbers about subscriptions in the core row: see [`Subscriptions::scalars`].
+/// The number of subscription fields in the core row: see [`Subscriptions::scalars`].
 pub(super) const SCALARS: usize = 9;
 
 /// Every subscription of a partition, and its delayed batches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Subscriptions {
     rows: BTreeMap<SubscriptionId, Subscription>,
-    /// Subscriptions that were dropped, and the control index of that.
+    /// Deleted subscriptions, with the control index of the deletion.
     gone: BTreeMap<SubscriptionId, u64>,
     dispatch_epoch: u64,
-    /// The last entry after which delayed messages may be live that were settled before it.
+    /// The last entry that may have made settled delayed messages pending again.
     revived_at: u64,
     delayed: DelayedLog,
     journal: Journal,
 }
 
 impl Subscriptions {
-    /// For the core row: epochs, what is counted of delayed messages, and how many rows each table has.
+    /// The fields for the core row: epochs, counts of delayed messages, and row counts.
     pub(super) fn scalars(&self) -> [u64; SCALARS] {
         let delayed = &self.delayed;
         [
@@ -83,7 +82,7 @@ impl Subscriptions {
         ]
     }
 
-    /// A batch was stored that is due later than now.
+    /// Records a batch that is due in the future.
     pub(super) fn store_delayed(&mut self, first: meridian_model::Place, count: u32) {
         self.delayed.store(first, count, &mut self.journal);
     }
@@ -101,7 +100,7 @@ impl Subscriptions {
         self.journal.flush(effects);
     }
 
-    /// Dead letters go under another name from now on.
+    /// Renumbers the dead letters for a new origin log.
     pub(super) fn recount_letters(&mut self) {
         for (id, sub) in &mut self.rows {
             sub.outbox.recount(*id, &mut self.journal);
@@ -127,7 +126,7 @@ impl Subscriptions {
         self.rows.contains_key(&id)
     }
 
-    /// A subscription, for a command that names it.
+    /// Looks up the subscription that a command names.
     fn known(&mut self, id: SubscriptionId) -> Result<&mut Subscription, SubscriptionRefusal> {
         self.rows.get_mut(&id).ok_or(SubscriptionRefusal::Unknown)
     }
@@ -143,7 +142,7 @@ impl Subscriptions {
 impl PartitionMachine {
     pub(super) fn apply_subscription(
         &mut self,
-        at: At,
+        at: EntryId,
         command: &SubscriptionCommand,
         effects: &mut Vec<Effect>,
     ) -> PartitionReply {
@@ -233,7 +232,7 @@ impl PartitionMachine {
         PartitionReply::Settled(outcomes)
     }
 
-    /// Removes rows of delayed batches, but only below the log's start, where they mean nothing.
+    /// Removes rows of delayed batches, but only below the log's start, where they are ignored.
     fn sweep_delayed(&self, batches: &[meridian_model::Place], effects: &mut Vec<Effect>) -> PartitionReply {
         let swept: std::collections::BTreeSet<_> = batches
             .iter()
@@ -250,7 +249,7 @@ impl PartitionMachine {
     }
 }
 
-/// Bounds so small that random runs meet every one of them.
+/// Limits so low that random runs reach all of them.
 #[cfg(test)]
 pub(super) const SMALL_BOUNDS: super::Bounds = super::Bounds {
     producers_max: 5,

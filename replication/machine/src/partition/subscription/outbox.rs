@@ -1,4 +1,4 @@
-//! Dead letters on their way: for each destination in a dense order, from 0, for as long as they go under one name (SUB-6).
+//! Dead letters in flight, numbered consecutively from 0 per destination and origin log (SUB-6).
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -9,17 +9,17 @@ use super::journal::Journal;
 use super::{SubscriptionRefusal, keys};
 use crate::Table;
 
-/// What goes to one history of another partition.
+/// The dead letters for one destination log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Destination {
-    /// What the next dead letter gets.
+    /// The sequence number of the next dead letter.
     pub next_sequence: u64,
-    /// Those that have not arrived, by sequence: where each stands here.
+    /// The local position of each dead letter in flight, by sequence number.
     pub letters: BTreeMap<u64, Place>,
 }
 
-/// Every dead letter of a subscription that has not arrived. A destination that exists is never forgotten: its
-/// sequence must go on where it was, or the destination would take a new letter for an old one.
+/// A subscription's dead letters in flight. An existing destination is never forgotten: its sequence must continue, or
+/// the destination would discard a new dead letter as a duplicate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Outbox {
     pub(super) destinations: BTreeMap<LogId, Destination>,
@@ -28,7 +28,7 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// A message leaves.
+    /// Queues a dead letter.
     pub(super) fn send(&mut self, id: SubscriptionId, to: LogId, place: Place, journal: &mut Journal) {
         let known = self.destinations.contains_key(&to);
         let destination = self.destinations.entry(to).or_default();
@@ -44,7 +44,7 @@ impl Outbox {
         }
     }
 
-    /// Letters arrived. Returns how many are still on their way there.
+    /// Removes the dead letters through sequence `through`. Returns how many remain for that destination.
     pub(super) fn moved(
         &mut self,
         id: SubscriptionId,
@@ -69,8 +69,8 @@ impl Outbox {
         Ok(destination.letters.len() as u64)
     }
 
-    /// Queues the letters for `from` behind those for `to`, and forgets `from`. Afterwards `to` is a known destination,
-    /// also if no letter waits for it. Returns how many do.
+    /// Queues the dead letters for `from` after those for `to`, and forgets `from`. Afterwards `to` is a known
+    /// destination, even if its queue is empty. Returns the length of that queue.
     pub(super) fn redirect(
         &mut self,
         id: SubscriptionId,
@@ -93,7 +93,7 @@ impl Outbox {
         Ok(self.destinations.get(&to).map_or(0, |destination| destination.letters.len() as u64))
     }
 
-    /// Letters go under another name from now on, and are counted from 0 again.
+    /// Renumbers the dead letters from 0, because they are now sent under a new log id.
     pub(super) fn recount(&mut self, id: SubscriptionId, journal: &mut Journal) {
         for (to, destination) in &mut self.destinations {
             let letters = std::mem::take(&mut destination.letters);
@@ -109,7 +109,7 @@ impl Outbox {
         }
     }
 
-    /// The places of all letters on their way.
+    /// The positions of all dead letters in flight.
     pub(super) fn places(&self) -> impl Iterator<Item = Place> {
         self.destinations.values().flat_map(|destination| destination.letters.values().copied())
     }
@@ -129,7 +129,7 @@ fn letter_row(place: Place) -> Vec<u8> {
 }
 
 impl Destination {
-    /// Bytes: next sequence 8, letters on their way 4.
+    /// Bytes: next sequence 8, dead letters in flight 4.
     fn row(&self) -> Vec<u8> {
         [&self.next_sequence.to_le_bytes()[..], &(self.letters.len() as u32).to_le_bytes()].concat()
     }

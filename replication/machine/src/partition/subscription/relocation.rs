@@ -1,7 +1,7 @@
-//! Carrying what is still waited for up the log, and forgetting it when nobody waits any more (SUB-1).
+//! Relocates batches that are still needed, and releases them when they no longer are (SUB-1).
 //!
-//! A leader names the batches; whether one is there is decided here, and so is how long it must stay: the trim that
-//! would take the entry it stands in now is held by it, as by any other message.
+//! The leader chooses the batches. The state machine checks that each is still in the log and decides how long it
+//! stays: a relocated batch holds back the trim of its new entry, like any other needed message.
 
 use std::collections::BTreeMap;
 
@@ -9,23 +9,23 @@ use meridian_model::batch::Batch;
 use meridian_model::{Offset, OffsetRange, OffsetRanges, SubscriptionId, UnixMs};
 
 use super::PartitionMachine;
-use super::hold::{HeldBy, TrimHold, Waits};
+use super::hold::{HoldReason, TrimHold, Waits};
 use super::state::Subscription;
-use crate::At;
+use crate::EntryId;
 use crate::command::{LiveDelayed, RelocateItem};
 use crate::partition::{PartitionReply, Relocated, Segment};
 
-/// What holds a trim back.
+/// The messages that hold back a trim.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Holds {
-    /// The lowest message that must stay where it was appended.
+pub struct TrimHolds {
+    /// The lowest message that must stay in its original segment.
     pub in_place: Option<TrimHold>,
-    /// The first entry that must stay for a batch that stands in it a second time, and whom it stays for.
+    /// The Raft index of the first entry with a relocated batch that is still needed, and the reason.
     pub further_up: Option<(u64, TrimHold)>,
 }
 
-impl Holds {
-    /// What holds a segment, of which the earlier ones are gone.
+impl TrimHolds {
+    /// What holds back `segment`, assuming that all earlier ones are removed.
     pub fn on(&self, segment: &Segment) -> Option<TrimHold> {
         let further_up = self.further_up.filter(|(index, _)| *index <= segment.at.index);
         let in_place = self.in_place.filter(|hold| segment.end > hold.offset);
@@ -34,8 +34,8 @@ impl Holds {
 }
 
 impl PartitionMachine {
-    /// Notes where batches stand now. What is not in the log, or finds no room, is left out.
-    pub(in crate::partition) fn relocate(&mut self, at: At, items: &[RelocateItem]) -> PartitionReply {
+    /// Records the new locations of batches. Skips those that are no longer in the log or exceed the limits.
+    pub(in crate::partition) fn relocate(&mut self, at: EntryId, items: &[RelocateItem]) -> PartitionReply {
         self.release_relocated();
         let mut batches = 0;
         for (item, position) in items.iter().zip(0..) {
@@ -65,22 +65,22 @@ impl PartitionMachine {
         PartitionReply::Relocated { batches, bytes: self.relocated.bytes() }
     }
 
-    /// What would hold back a trim that says this, as far as is known now.
+    /// What would hold back a trim with these parameters in the current state.
     pub fn holds(
         &self,
         live_delayed: Option<LiveDelayed>,
         drop_backlog: bool,
         fleeting: &[SubscriptionId],
-    ) -> Holds {
+    ) -> TrimHolds {
         self.holds_of(Waits { live_delayed, drop_backlog, fleeting })
     }
 
-    pub(in crate::partition) fn holds_of(&self, waits: Waits<'_>) -> Holds {
-        Holds { in_place: self.hold(waits), further_up: self.relocated_hold(waits) }
+    pub(in crate::partition) fn holds_of(&self, waits: Waits<'_>) -> TrimHolds {
+        TrimHolds { in_place: self.hold(waits), further_up: self.relocated_hold(waits) }
     }
 
-    /// Messages of a range that stand only there, and that are waited for: those of the main lane, and dead letters. Which
-    /// delayed ones are, rows tell.
+    /// The needed messages of `range` that are not relocated: unsettled ones of the main lane, and dead letters. Needed
+    /// delayed messages must be found from their rows.
     pub fn waited_for_in_place(&self, range: OffsetRange, fleeting: &[SubscriptionId]) -> OffsetRanges {
         let waits = Waits { fleeting, ..Waits::default() };
         let mut messages = OffsetRanges::new();
@@ -100,7 +100,7 @@ impl PartitionMachine {
         messages
     }
 
-    /// The first entry that must stay for a batch that stands in it a second time.
+    /// The Raft index of the first entry with a relocated batch that is still needed, and the reason.
     fn relocated_hold(&self, waits: Waits<'_>) -> Option<(u64, TrimHold)> {
         if self.relocated.len() == 0 || planted!(TrimsRelocated) {
             return None;
@@ -117,15 +117,15 @@ impl PartitionMachine {
         first
     }
 
-    /// The batches further up for which some subscription waits. The others are forgotten with the next trim: whoever
-    /// plans one must not count them, or they would be in its way for ever.
+    /// The relocated batches that some subscription still needs. The next trim releases the others, so a planner must
+    /// not count them, or they would block that trim for ever.
     pub fn relocated_in_use(&self, fleeting: &[SubscriptionId]) -> impl Iterator<Item = &Relocated> {
         let waits = Waits { fleeting, ..Waits::default() };
         let named = self.named(waits);
         self.relocated.iter().filter(move |batch| self.waits_for(batch, waits, &named).is_some())
     }
 
-    /// Forgets the batches for which no subscription waits.
+    /// Releases the relocated batches that no subscription needs.
     pub(in crate::partition) fn release_relocated(&mut self) {
         if self.relocated.len() == 0 {
             return;
@@ -136,27 +136,29 @@ impl PartitionMachine {
         over.into_iter().for_each(|base| self.relocated.remove(base));
     }
 
-    /// Messages that are waited for whatever their lanes say: dead letters on their way, and delayed ones that failed.
-    fn named(&self, waits: Waits<'_>) -> BTreeMap<Offset, HeldBy> {
+    /// Messages that are needed regardless of the lanes: dead letters in flight, and delayed messages with failed
+    /// attempts.
+    fn named(&self, waits: Waits<'_>) -> BTreeMap<Offset, HoldReason> {
         let subs = self.subscriptions.rows.values();
         let failed = subs.clone().filter(|sub| waits.is_waited_for(sub)).flat_map(|sub| {
             sub.attempts
                 .keys()
                 .filter(|place| place.is_delayed())
-                .map(|place| (place.offset, HeldBy::Delayed))
+                .map(|place| (place.offset, HoldReason::Delayed))
         });
-        let letters = subs
-            .flat_map(|sub| sub.outbox.places().map(move |place| (place.offset, HeldBy::DeadLetter(sub.id))));
+        let letters = subs.flat_map(|sub| {
+            sub.outbox.places().map(move |place| (place.offset, HoldReason::DeadLetter(sub.id)))
+        });
         failed.chain(letters).collect()
     }
 
-    /// Who waits for a message of a batch that stands further up.
+    /// Why a relocated batch is still needed, if it is.
     fn waits_for(
         &self,
         batch: &Relocated,
         waits: Waits<'_>,
-        named: &BTreeMap<Offset, HeldBy>,
-    ) -> Option<HeldBy> {
+        named: &BTreeMap<Offset, HoldReason>,
+    ) -> Option<HoldReason> {
         let range = batch.range();
         if let Some((_, by)) = named.range(range.from..range.to).next() {
             return Some(*by);
@@ -165,7 +167,7 @@ impl PartitionMachine {
         waiting.find_map(|sub| sub.waits_within(range, batch.deliver_at))
     }
 
-    /// The first message from a subscription's floor on that it waits for and that stands where it was appended.
+    /// A subscription's first unsettled message that is not relocated.
     pub(super) fn first_unsettled_in_place(&self, sub: &Subscription) -> Offset {
         let mut at = sub.main.floor.max(self.start());
         loop {
@@ -179,11 +181,11 @@ impl PartitionMachine {
 }
 
 impl Subscription {
-    fn waits_within(&self, range: OffsetRange, deliver_at: UnixMs) -> Option<HeldBy> {
+    fn waits_within(&self, range: OffsetRange, deliver_at: UnixMs) -> Option<HoldReason> {
         if self.main.settled.first_absent(range.from.max(self.main.floor)) < range.to {
-            return Some(HeldBy::Unsettled(self.id));
+            return Some(HoldReason::Unsettled(self.id));
         }
         let is_delayed = deliver_at > UnixMs(0) && self.delayed.waits_within(deliver_at, range);
-        is_delayed.then_some(HeldBy::Delayed)
+        is_delayed.then_some(HoldReason::Delayed)
     }
 }

@@ -1,4 +1,4 @@
-//! Making subscriptions of their rows, and refusing rows that no machine wrote.
+//! Restores subscriptions from their rows, and validates them.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::partition::relocated::RelocatedBatches;
 use crate::wire::Reader;
 use crate::{CorruptState, Row, Table};
 
-/// What the other rows of the partition say.
+/// The state that was restored from the partition's other rows.
 pub(in crate::partition) struct Log<'a> {
     pub(in crate::partition) start: Offset,
     pub(in crate::partition) end: Offset,
@@ -38,7 +38,7 @@ pub(in crate::partition) struct FoundSubscriptions {
 }
 
 impl FoundSubscriptions {
-    /// Takes up a row, if it is one of ours.
+    /// Decodes a row of one of this module's tables. Returns `false` for any other table.
     pub(in crate::partition) fn add(&mut self, row: &Row) -> Result<bool, CorruptState> {
         let malformed = CorruptState::length(row.table);
         let mut value = Reader::new(&row.value);
@@ -89,7 +89,7 @@ impl FoundSubscriptions {
         subs && letters && self.segments.is_empty()
     }
 
-    /// What these rows and the scalars of the core row make.
+    /// Builds the state from these rows and the fields of the core row.
     pub(in crate::partition) fn restore(
         self,
         scalars: [u64; SCALARS],
@@ -98,7 +98,7 @@ impl FoundSubscriptions {
         let [dispatch_epoch, revived_at, messages, trimmed, batches, in_open, segments, subs, gone] = scalars;
         CorruptState::countable(Table::Core, [messages, batches, in_open])?;
         if dispatch_epoch.max(revived_at) > log.applied {
-            return Err(CorruptState::row(Table::Core, "an epoch began at an entry that was not applied"));
+            return Err(CorruptState::row(Table::Core, "an epoch begins at an unapplied entry"));
         }
         if self.rows.len() as u64 != subs || self.gone.len() as u64 != gone {
             return Err(CorruptState::row(Table::Subscription, "a subscription is missing"));
@@ -106,7 +106,10 @@ impl FoundSubscriptions {
         if self.segments.len() as u64 != segments
             || !self.segments.keys().all(|index| (log.segment)(*index).is_some())
         {
-            return Err(CorruptState::row(Table::SegmentDelayed, "not those of the closed segments"));
+            return Err(CorruptState::row(
+                Table::SegmentDelayed,
+                "the rows do not match the closed segments",
+            ));
         }
         let open = SegmentDelayed { batches, messages: in_open };
         let delayed = DelayedLog { messages, trimmed, open, segments: self.segments };
@@ -130,7 +133,7 @@ fn check_delayed(delayed: &DelayedLog) -> Result<(), CorruptState> {
     let messages = segments.fold(delayed.trimmed, |sum, segment| sum.saturating_add(segment.messages));
     match messages == delayed.messages {
         true => Ok(()),
-        false => Err(CorruptState::row(Table::SegmentDelayed, "not as many messages as were counted")),
+        false => Err(CorruptState::row(Table::SegmentDelayed, "the messages do not match the stored count")),
     }
 }
 
@@ -143,10 +146,10 @@ fn fill_settled(
 ) -> Result<(), CorruptState> {
     let wrong = |why| CorruptState::row(Table::Settled, why);
     for ((id, place), to) in settled {
-        let (sub, _) = rows.get_mut(&id).ok_or(wrong("of no subscription"))?;
+        let (sub, _) = rows.get_mut(&id).ok_or(wrong("the subscription does not exist"))?;
         let range = OffsetRange { from: place.offset, to };
         if to <= range.from || to > log.end {
-            return Err(wrong("a range that holds no message of the log"));
+            return Err(wrong("the range holds no message of the log"));
         }
         let lane = &mut sub.delayed;
         let (set, is_above) = match place.is_delayed() {
@@ -161,7 +164,7 @@ fn fill_settled(
             }
         };
         if !is_above || set.touching(range).next().is_some() {
-            return Err(wrong("below the floor, or not apart from another range"));
+            return Err(wrong("the range is below the floor or touches another range"));
         }
         set.insert(range);
     }
@@ -175,9 +178,9 @@ fn fill_attempts(
 ) -> Result<(), CorruptState> {
     let wrong = |why| CorruptState::row(Table::Attempts, why);
     for ((id, place), attempts) in attempts {
-        let (sub, _) = rows.get_mut(&id).ok_or(wrong("of no subscription"))?;
+        let (sub, _) = rows.get_mut(&id).ok_or(wrong("the subscription does not exist"))?;
         if place.offset >= log.end || sub.is_settled(place) || attempts.count == 0 {
-            return Err(wrong("of a message that is settled or not there, or none"));
+            return Err(wrong("the message is settled or absent, or the count is zero"));
         }
         sub.attempts.insert(place, attempts);
     }
@@ -192,26 +195,27 @@ fn fill_outboxes(
 ) -> Result<(), CorruptState> {
     let wrong = |why| CorruptState::row(Table::DeadLetter, why);
     for ((id, to), (next_sequence, count)) in destinations {
-        let (sub, _) = rows.get_mut(&id).ok_or(wrong("of no subscription"))?;
+        let (sub, _) = rows.get_mut(&id).ok_or(wrong("the subscription does not exist"))?;
         CorruptState::countable(Table::Destination, [next_sequence])?;
-        let first =
-            next_sequence.checked_sub(u64::from(count)).ok_or(wrong("more letters than were sent"))?;
+        let first = next_sequence
+            .checked_sub(u64::from(count))
+            .ok_or(wrong("more dead letters are queued than were sent"))?;
         let mut destination = Destination { next_sequence, ..Destination::default() };
-        // As many as there are rows for: a count alone must not make memory.
+        // Stop at the first missing row, so that a corrupt count cannot exhaust memory.
         for sequence in first..next_sequence {
             let place = letters.remove(&(id, to, sequence)).filter(|place| place.offset < log.end);
-            destination.letters.insert(sequence, place.ok_or(wrong("a letter is missing"))?);
+            destination.letters.insert(sequence, place.ok_or(wrong("a dead letter is missing"))?);
         }
         sub.outbox.letters += destination.letters.len();
         sub.outbox.destinations.insert(to, destination);
     }
     match letters.is_empty() {
         true => Ok(()),
-        false => Err(wrong("a letter to nobody, or one that arrived")),
+        false => Err(wrong("a dead letter has no destination or was already delivered")),
     }
 }
 
-/// What is not settled below the log's start stands further up.
+/// Whether every unsettled message below the log's start is in a relocated batch.
 fn is_kept(main: &MainLane, log: &Log<'_>) -> bool {
     let mut at = main.settled.first_absent(main.floor);
     while at < log.start {
@@ -232,7 +236,7 @@ fn check_subscription(
     CorruptState::countable(Table::Subscription, numbers)?;
     let within = is_kept(main, log) && main.floor <= log.end && lane.from <= log.end;
     if !within || main.passed > delayed.messages || lane.before > delayed.messages {
-        return Err(CorruptState::row(Table::Subscription, "a place that is not in the log"));
+        return Err(CorruptState::row(Table::Subscription, "a position is outside the log"));
     }
     match counts == sub.row_counts() {
         true => Ok(()),

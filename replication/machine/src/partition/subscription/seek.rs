@@ -1,16 +1,16 @@
-//! Where a subscription begins, and going elsewhere.
+//! Resolves start positions and applies seeks.
 
 use meridian_model::{Offset, OffsetRange, Place, SubscriptionId, UnixMs};
 
 use super::journal::Journal;
 use super::state::Subscription;
 use super::{PartitionMachine, PartitionReply, SubscriptionRefusal};
-use crate::At;
+use crate::EntryId;
 use crate::command::StartAt;
 use crate::partition::relocated::RelocatedBatches;
 
 impl PartitionMachine {
-    /// The offset that is meant, and how many delayed messages lie below it since the log began.
+    /// Resolves a position to an offset and the number of delayed messages below it since the log began.
     pub(super) fn resolve(&self, start: StartAt) -> Result<(Offset, u64), SubscriptionRefusal> {
         let (begin, end, delayed) = (self.start(), self.core.end, &self.subscriptions.delayed);
         match start {
@@ -27,8 +27,7 @@ impl PartitionMachine {
         }
     }
 
-    /// At least and at most how many delayed messages lie below an offset: exact where no delayed message lies in
-    /// the same segment.
+    /// Bounds on the number of delayed messages below an offset. They are equal if its segment has no delayed message.
     fn delayed_below(&self, offset: Offset) -> (u64, u64) {
         let delayed = &self.subscriptions.delayed;
         let (mut least, mut begin) = (delayed.trimmed, self.start());
@@ -45,12 +44,12 @@ impl PartitionMachine {
         }
     }
 
-    /// Messages from there on are delivered, those before it are settled; acks for what was delivered before are
-    /// refused (SUB-1, SUB-2). At the log's start or before it nothing is settled: what stands further up stays
-    /// pending, and delayed messages among it are due again.
+    /// Moves the cursor: later messages are delivered, earlier ones are settled, and acks for earlier deliveries are
+    /// refused (SUB-1, SUB-2). A seek to the log's start or before it settles nothing: relocated messages stay pending,
+    /// and delayed ones among them are due again.
     pub(in crate::partition) fn seek(
         &mut self,
-        at: At,
+        at: EntryId,
         id: SubscriptionId,
         to: StartAt,
     ) -> Result<PartitionReply, SubscriptionRefusal> {
@@ -72,11 +71,11 @@ impl PartitionMachine {
         Ok(PartitionReply::Sought { seek_epoch, floor })
     }
 
-    /// A subscription at the end waits for no delayed message that is there. One before it may: what a leader read about
-    /// live delayed messages before this entry is void.
-    pub(super) fn begin_delayed(&mut self, at: At, sub: &mut Subscription) {
+    /// A subscription at the end of the log needs no existing delayed message. One before the end may, which
+    /// invalidates the leader's earlier scans for pending delayed messages.
+    pub(super) fn begin_delayed(&mut self, at: EntryId, sub: &mut Subscription) {
         if sub.delayed.from >= self.core.end {
-            // Whatever is delayed and comes later is due later than now.
+            // Every delayed message that is appended later is due after this time.
             sub.delayed.floor = Place { deliver_at: self.core.last_stamp, offset: self.core.end };
         } else {
             self.subscriptions.revived_at = at.index;
@@ -85,7 +84,7 @@ impl PartitionMachine {
 }
 
 impl Subscription {
-    /// To the log's start, below which so many delayed messages were appended.
+    /// Seeks to the log's start, below which `delayed_before` delayed messages were appended.
     fn go_back(
         &mut self,
         start: Offset,

@@ -1,11 +1,11 @@
-//! Applying one settlement: checked first, then applied as a whole (SUB-1, SUB-2, SUB-6).
+//! Validates one settlement and applies it atomically (SUB-1, SUB-2, SUB-6).
 //!
-//! The dispatcher is believed in what it alone can know: which messages a consumer acked, which time a delayed message
-//! has, and that nothing is pending before a floor of the delayed lane. Checked is everything else: epochs, that
-//! nothing beyond the end of the log is named, that no delayed message is settled before its time, that as many
-//! messages were passed as delayed ones exist, that a dead letter had its last attempt, that a floor passes no
-//! message that failed, and every bound. A wrong time settles a message that does not exist, so the one that was
-//! meant is delivered again; a wrong floor leaves the message in the backlog's number.
+//! The dispatcher is trusted for what only it can know: which messages a consumer acked, when a delayed message is due,
+//! and that nothing is pending below a new floor of the delayed lane. Everything else is checked: the epochs, that no
+//! offset is beyond the end of the log, that no delayed message is settled early, that no more messages were passed
+//! over than are delayed, that a dead letter had its last attempt, that a floor passes no failed message, and every
+//! limit. A wrong due time settles a message that does not exist, so the intended one is delivered again. A wrong floor
+//! leaves the message in the backlog count.
 
 use meridian_model::subscription::{DeadLetter, DelayedRange, Nack, Settlement};
 use meridian_model::{Offset, OffsetRange, Place, UnixMs};
@@ -17,28 +17,28 @@ use crate::command::SettlePart;
 use crate::partition::Bounds;
 use crate::partition::relocated::RelocatedBatches;
 
-/// What a settlement is measured by.
+/// The partition state against which a settlement is checked.
 #[derive(Clone, Copy)]
 pub(super) struct Now<'a> {
     /// The start of the log: what lies below can neither be delivered nor moved.
     pub(super) start: Offset,
     /// The end of the log.
     pub(super) end: Offset,
-    /// The stamp of the settlement.
+    /// The timestamp of the settlement.
     pub(super) stamp: UnixMs,
     /// Delayed messages since the log began.
     pub(super) delayed: u64,
-    /// What stands further up.
+    /// The relocated batches.
     pub(super) relocated: &'a RelocatedBatches,
     pub(super) bounds: &'a Bounds,
-    /// What expired is found by the leader itself, for whoever consumes.
+    /// Whether this is an `Expire` command, which the leader issues without a consumer.
     pub(super) by_leader: bool,
-    /// Another region has the consumers, and the leader settles what they acked there.
+    /// Whether another region is the active one, and the leader is settling its acks.
     pub(super) follows: bool,
 }
 
 impl Subscription {
-    /// Applies a part, or nothing of it.
+    /// Applies a part atomically.
     pub(super) fn settle(
         &mut self,
         part: &SettlePart,
@@ -51,7 +51,7 @@ impl Subscription {
             self.apply(&part.settlement, now, journal);
             return Ok(());
         }
-        // Close to a bound: whether it is passed is known afterwards. Ranges may become one, attempts may end.
+        // Near a limit, apply to a clone and check afterwards, because ranges may merge and attempts may end.
         let (mut settled, mut rows) = (self.clone(), Journal::default());
         settled.apply(&part.settlement, now, &mut rows);
         settled.check_bounds(now.bounds)?;
@@ -91,7 +91,7 @@ impl Subscription {
         Ok(())
     }
 
-    /// A dead letter had its last attempt. One that is settled already is a repetition: nothing comes of it.
+    /// Checks that a dead letter had its last attempt. One that is already settled is a duplicate and has no effect.
     fn check_last_attempt(&self, place: Place, now: &Now<'_>) -> Result<(), SubscriptionRefusal> {
         let count = self.attempts.get(&place).map_or(0, |attempts| attempts.count);
         let last = self.rules.attempts_max.is_some_and(|most| count.saturating_add(1) >= most);
@@ -101,13 +101,13 @@ impl Subscription {
         }
     }
 
-    /// Whether nothing can become of a message any more: it is settled, or trimmed.
+    /// Whether a message is settled or trimmed.
     fn is_over(&self, place: Place, now: &Now<'_>) -> bool {
         let is_there = place.offset >= now.start || now.relocated.holding(place.offset).is_some();
         !is_there || self.is_settled(place)
     }
 
-    /// Whether no bound can be passed, however the settlement falls out.
+    /// Whether the settlement cannot exceed any limit, even in the worst case.
     fn has_room(&self, settlement: &Settlement, bounds: &Bounds) -> bool {
         let Settlement { acked, expired, nacked, dead, delayed, .. } = settlement;
         let main = acked.len() + expired.len() + dead.len() + delayed.passed.len();
@@ -115,7 +115,7 @@ impl Subscription {
         let lane = delayed.acked.len() + delayed.expired.len() + delayed.dead.len();
         let failed =
             delayed.floor.is_some_and(|floor| self.failed_before(floor) || !delayed.nacked.is_empty());
-        // A floor may yet be refused where an attempt could be below it.
+        // A new floor also needs the slow path if a failed attempt could lie below it.
         !failed
             && self.main.settled.ranges() + main <= bounds.settled_ranges_max
             && self.delayed.ranges + lane <= bounds.settled_delayed_max
@@ -124,7 +124,7 @@ impl Subscription {
             && self.outbox.destinations.len() + dead <= bounds.destinations_max
     }
 
-    /// Whether a delayed message before this place failed and is not settled.
+    /// Whether an unsettled delayed message before `floor` has failed attempts.
     fn failed_before(&self, floor: Place) -> bool {
         let first = Place { deliver_at: UnixMs(1), offset: Offset(0) };
         self.attempts.range(first.min(floor)..floor).next().is_some()
@@ -148,7 +148,7 @@ impl Subscription {
         }
     }
 
-    /// Acks come before attempts: an attempt of a message that is settled is none.
+    /// Applies acks before nacks, so that a nack of a settled message has no effect.
     fn apply(&mut self, settlement: &Settlement, now: &Now<'_>, journal: &mut Journal) {
         for range in &settlement.delayed.passed {
             self.main.passed += self.settle_main(*range, journal);
@@ -181,7 +181,7 @@ impl Subscription {
             self.delayed.raise_floor(self.id, floor, journal);
         }
         if self.main.floor >= now.end {
-            // Nothing is left that could have been passed: whatever was not told is known now.
+            // Everything is settled, so every delayed message was passed over, whether reported or not.
             self.main.passed = now.delayed;
         }
     }
@@ -196,7 +196,7 @@ impl Subscription {
         self.delayed.settle(self.id, delayed, journal)
     }
 
-    /// A message leaves for another topic: once, as it is settled once.
+    /// Settles a message and queues it as a dead letter, at most once.
     fn bury(&mut self, place: Place, letter: DeadLetter, now: &Now<'_>, journal: &mut Journal) {
         if self.is_over(place, now) && !planted!(BuriesTwice) {
             return;
@@ -227,7 +227,7 @@ fn dead(settlement: &Settlement) -> impl Iterator<Item = (Place, DeadLetter)> + 
     )
 }
 
-/// What lies beyond the end was never delivered.
+/// Refuses offsets beyond the end of the log, which were never delivered.
 fn check_end(settlement: &Settlement, end: Offset) -> Result<(), SubscriptionRefusal> {
     let Settlement { cumulative, acked, expired, delayed, .. } = settlement;
     let ranges = acked.iter().chain(expired).chain(&delayed.passed).map(|range| range.to);
@@ -242,7 +242,7 @@ fn check_end(settlement: &Settlement, end: Offset) -> Result<(), SubscriptionRef
     }
 }
 
-/// Delayed messages have a time, and it has come.
+/// Checks that each delayed message has a due time that has passed.
 fn check_times(settlement: &Settlement, stamp: UnixMs) -> Result<(), SubscriptionRefusal> {
     let delayed = &settlement.delayed;
     let ranges = delayed.acked.iter().chain(&delayed.expired).map(|range| range.deliver_at);

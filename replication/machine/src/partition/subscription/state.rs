@@ -1,4 +1,4 @@
-//! One subscription as a partition remembers it, and its row.
+//! The state of one subscription in a partition, and its row.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +14,12 @@ use crate::command::{rules_codec, subscription_codec};
 use crate::wire::{OutOfBytes, Reader, put_flag};
 use crate::{CorruptState, Table};
 
-/// What is known of a backlog that was dropped by the namespace's policy.
+/// The record of the backlog that retention dropped from a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Dropped {
-    /// The latest: from the floor that held back, to where the log began afterwards.
+pub struct DroppedMessages {
+    /// The most recent drop: from the floor at the time to the new start of the log.
     pub range: OffsetRange,
-    /// Messages of the main lane that were dropped unsettled, since the subscription was made.
+    /// The number of main-lane messages dropped unsettled since the subscription was created.
     pub messages: u64,
 }
 
@@ -34,15 +34,15 @@ pub(super) struct Subscription {
     pub(super) owner_epoch: u64,
     pub(super) main: MainLane,
     pub(super) delayed: DelayedLane,
-    /// Unsettled messages of both lanes that failed, by their place.
+    /// The unsettled messages of both lanes that have failed attempts, by position.
     pub(super) attempts: BTreeMap<Place, Attempts>,
     pub(super) outbox: Outbox,
-    /// Messages that were settled because they expired, since the subscription was made.
+    /// The number of messages that expired since the subscription was created.
     pub(super) expired: u64,
-    pub(super) dropped: Dropped,
+    pub(super) dropped: DroppedMessages,
 }
 
-/// How many rows beside its own a subscription has, so that a lost one is noticed.
+/// The number of a subscription's other rows, so that a lost one is detected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RowCounts {
     pub(super) settled: u32,
@@ -71,7 +71,7 @@ impl Subscription {
             attempts: BTreeMap::new(),
             outbox: Outbox::default(),
             expired: 0,
-            dropped: Dropped { range: nothing, messages: 0 },
+            dropped: DroppedMessages { range: nothing, messages: 0 },
         }
     }
 
@@ -126,8 +126,8 @@ impl Subscription {
         }
     }
 
-    /// Bytes: control index 8, rules 31, seek epoch 8, owner 17, owner epoch 8, then the lanes' scalars, counters
-    /// and the number of rows.
+    /// Bytes: control index 8, rules 31, seek epoch 8, owner epoch 8, owner 17, then the lanes' fields, the counters
+    /// and the row counts.
     pub(super) fn row(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(224);
         let put = |values: &[u64]| values.iter().flat_map(|v| v.to_le_bytes()).collect::<Vec<u8>>();
@@ -148,7 +148,7 @@ impl Subscription {
         out
     }
 
-    /// A subscription whose other rows are still to come, and how many they must be.
+    /// Decodes a subscription's main row, and the counts of the rows that are still to be loaded.
     pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<(Self, RowCounts), CorruptState> {
         let read = || {
             let id = keys::read_subscription(key)?;
@@ -171,7 +171,7 @@ impl Subscription {
         read.delayed.exact = reader.flag()?;
         read.expired = reader.u64()?;
         let (from, to) = (Offset(reader.u64()?), Offset(reader.u64()?));
-        read.dropped = Dropped { range: OffsetRange { from, to }, messages: reader.u64()? };
+        read.dropped = DroppedMessages { range: OffsetRange { from, to }, messages: reader.u64()? };
         let counts =
             RowCounts { settled: reader.u32()?, attempts: reader.u32()?, destinations: reader.u32()? };
         match from <= to {

@@ -1,33 +1,33 @@
-//! What the leader sees of a subscription.
+//! Read access to a partition's subscriptions.
 
 use meridian_model::subscription::{Attempts, SubscriptionRules};
 use meridian_model::{ConsumerId, LogId, Offset, OffsetRanges, Place, SubscriptionId, UnixMs};
 
 use super::outbox::Destination;
-use super::state::{Dropped, Subscription};
+use super::state::{DroppedMessages, Subscription};
 use crate::partition::PartitionMachine;
 
-/// How much is still to be settled. In messages: how many bytes these are is not counted, because messages are
-/// settled one by one and their sizes are known to their batch alone.
+/// The number of unsettled messages. Bytes are not counted, because messages are settled individually and only their
+/// batch knows their sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backlog {
-    /// Messages of the main lane. Exact as long as the dispatcher names the delayed messages that it passes; at
-    /// the end of the log it is exact whatever was named.
+    /// Messages of the main lane. Exact if the dispatcher reports the delayed messages that it passes over, and always
+    /// exact at the end of the log.
     pub main: u64,
-    /// Delayed messages, due or not. Exact as long as `is_exact`, otherwise at most so many.
+    /// Delayed messages, due or not. An upper bound unless `is_exact`.
     pub delayed: u64,
-    /// Not so after a backlog with delayed messages was dropped, until the next seek.
+    /// False from the drop of a backlog with delayed messages until the next seek.
     pub is_exact: bool,
 }
 
-/// A subscription, borrowed.
+/// A read-only view of a subscription.
 #[derive(Clone, Copy, Debug)]
 pub struct SubscriptionView<'a> {
     sub: &'a Subscription,
     start: Offset,
     end: Offset,
     delayed: u64,
-    /// The first batch that stands further up.
+    /// The offset of the first relocated batch.
     relocated_from: Option<Offset>,
 }
 
@@ -37,22 +37,22 @@ impl<'a> SubscriptionView<'a> {
         self.sub.id
     }
 
-    /// The control index of the rules in force.
+    /// The control index of the current rules.
     pub fn control_index(&self) -> u64 {
         self.sub.control_index
     }
 
-    /// The rules in force.
+    /// The current rules.
     pub fn rules(&self) -> &'a SubscriptionRules {
         &self.sub.rules
     }
 
-    /// How often it went elsewhere.
+    /// The number of seeks so far.
     pub fn seek_epoch(&self) -> u64 {
         self.sub.seek_epoch
     }
 
-    /// Who owns the partition, for owned kinds.
+    /// The partition's owner, for exclusive and failover subscriptions.
     pub fn owner(&self) -> Option<ConsumerId> {
         self.sub.owner
     }
@@ -62,18 +62,18 @@ impl<'a> SubscriptionView<'a> {
         self.sub.owner_epoch
     }
 
-    /// Main lane: everything below is settled, the message here is not.
+    /// The main lane's first unsettled offset.
     pub fn floor(&self) -> Offset {
         self.sub.main.floor
     }
 
-    /// Below this offset there is nothing for it: neither in the log, nor carried up from below its start.
+    /// The offset below which the subscription has no message, either in the log or relocated.
     pub fn kept_from(&self) -> Offset {
         let (main, delayed) = (self.sub.main.floor.min(self.start), self.sub.delayed.from);
         self.relocated_from.filter(|_| delayed < self.start).map_or(main, |first| main.min(first))
     }
 
-    /// Main lane: what is settled above the floor.
+    /// The main lane's settled ranges above the floor.
     pub fn settled(&self) -> &'a OffsetRanges {
         &self.sub.main.settled
     }
@@ -83,7 +83,7 @@ impl<'a> SubscriptionView<'a> {
         self.sub.delayed.from
     }
 
-    /// Delayed lane: everything before this place is settled. Here reading of `Table::DelayedByTime` begins.
+    /// Delayed lane: everything before this position is settled. Scans of `Table::DelayedByTime` begin here.
     pub fn delayed_floor(&self) -> Place {
         self.sub.delayed.floor
     }
@@ -98,7 +98,7 @@ impl<'a> SubscriptionView<'a> {
         self.sub.is_settled(place)
     }
 
-    /// Unsettled messages that failed, in order of their places: those of the main lane first.
+    /// The unsettled messages with failed attempts, in order of position, those of the main lane first.
     pub fn attempts(&self) -> impl Iterator<Item = (Place, Attempts)> + use<'a> {
         self.sub.attempts.iter().map(|(place, attempts)| (*place, *attempts))
     }
@@ -108,22 +108,22 @@ impl<'a> SubscriptionView<'a> {
         self.sub.attempts.get(&place).copied().unwrap_or_default()
     }
 
-    /// Dead letters on their way, by destination. The first of each is the next to be moved.
+    /// The dead letters in flight, by destination. The first of each is the next to be sent.
     pub fn outbox(&self) -> impl Iterator<Item = (LogId, &'a Destination)> + use<'a> {
         self.sub.outbox.destinations.iter().map(|(destination, letters)| (*destination, letters))
     }
 
-    /// Messages that expired, since the subscription was made.
+    /// The number of messages that expired since the subscription was created.
     pub fn expired(&self) -> u64 {
         self.sub.expired
     }
 
-    /// What the backlog policy took from it. `None`: nothing.
-    pub fn dropped(&self) -> Option<Dropped> {
+    /// The backlog that retention dropped, or `None` if there was none.
+    pub fn dropped(&self) -> Option<DroppedMessages> {
         Some(self.sub.dropped).filter(|dropped| !dropped.range.is_empty())
     }
 
-    /// What is still to be settled. Takes no longer for a long backlog.
+    /// Counts the unsettled messages, in constant time.
     pub fn backlog(&self) -> Backlog {
         let (main, delayed) = (&self.sub.main, &self.sub.delayed);
         let not_passed = self.delayed.saturating_sub(main.passed);
@@ -147,7 +147,7 @@ impl PartitionMachine {
         self.subscriptions.rows.get(&id).map(|sub| self.subscription_view(sub))
     }
 
-    /// The epoch in which messages are dispatched: the index of its entry; 0 before the first.
+    /// The current dispatch epoch, which is the Raft index of the entry that began it, or 0 before the first.
     pub fn dispatch_epoch(&self) -> u64 {
         self.subscriptions.dispatch_epoch
     }

@@ -11,7 +11,7 @@ use super::model::{Closed, Model};
 use super::operation;
 use crate::command::{PartitionCommand, PartitionPolicy};
 use crate::partition::{PartitionMachine, Segment};
-use crate::{At, Command, Effect, IndexRow, Row, Table};
+use crate::{Command, Effect, EntryId, IndexRow, Row, Table};
 
 pub(super) const LOG: LogId = LogId::from_u128(0xfeed);
 
@@ -24,7 +24,7 @@ pub(super) struct Disk {
 
 impl Disk {
     /// Writes the effects of one entry, and refuses what no entry should do.
-    pub(super) fn write(&mut self, at: At, effects: Vec<Effect>) -> Result<(), String> {
+    pub(super) fn write(&mut self, at: EntryId, effects: Vec<Effect>) -> Result<(), String> {
         let mut touched = std::collections::BTreeSet::new();
         for effect in effects {
             match effect {
@@ -83,7 +83,7 @@ fn step(
     disk: &mut Disk,
     met: &mut Coverage,
 ) -> Result<(), String> {
-    let at = At { term: 1 + index / 50, index };
+    let at = EntryId { term: 1 + index / 50, index };
     let mut effects = Vec::new();
     match command {
         None => {

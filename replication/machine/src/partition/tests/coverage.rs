@@ -1,4 +1,4 @@
-//! What a run of the partition machine can meet.
+//! The conditions that random runs of the partition state machine must cover.
 
 use meridian_random::met;
 

@@ -1,4 +1,4 @@
-//! Stories of the partition machine, and its check against a model that is plainly right.
+//! Tests of the partition state machine: scenarios, and a comparison with a simple model.
 
 mod check;
 mod coverage;

@@ -1,4 +1,4 @@
-//! The model: every batch ever stored, in a list, and the rules said plainly.
+//! A simple model that keeps every batch ever stored in a list.
 
 use std::collections::BTreeMap;
 

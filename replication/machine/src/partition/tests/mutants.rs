@@ -1,4 +1,4 @@
-//! The check is worth something: every fault planted in the machine is seen.
+//! The model check detects every mutant of the partition state machine.
 
 use meridian_random::all_seen;
 

@@ -1,4 +1,4 @@
-//! One promise a story, with the bounds of production.
+//! Partition scenarios with one guarantee each, under the production limits.
 
 use bytes::Bytes;
 use meridian_model::batch::FLAG_NAMED_PRODUCER;
@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use super::check::{Disk, LOG};
 use crate::command::{AppendItem, PartitionCommand, PartitionPolicy};
 use crate::partition::{PartitionMachine, PartitionReply};
-use crate::{At, Command, CorruptState, Effect, Row, Table};
+use crate::{Command, CorruptState, Effect, EntryId, Row, Table};
 
 const NOW: UnixMs = UnixMs(1_800_000_000_000);
 
@@ -31,7 +31,7 @@ impl Partition {
     }
 
     fn apply(&mut self, command: PartitionCommand) -> PartitionReply {
-        let at = At { term: 1, index: self.machine.last_applied().index + 1 };
+        let at = EntryId { term: 1, index: self.machine.last_applied().index + 1 };
         let entry = Command::Partition(command.clone()).encode();
         let mut effects = Vec::new();
         let reply = self.machine.apply(at, entry.len() as u64, &command, &mut effects);
@@ -348,11 +348,11 @@ fn a_segment_ahead_of_the_log_and_a_second_core_row_are_refused() {
         }
         row
     });
-    let why = "ends at an entry that was not applied";
+    let why = "the segment ends at an unapplied entry";
     assert_eq!(PartitionMachine::restore(LOG, ahead), Err(CorruptState::Row { table: Table::Segment, why }));
     let core = partition.disk.rows().find(|row| row.table == Table::Core).expect("a core row");
     let rows = partition.disk.rows().chain([Row { key: vec![1], ..core }]);
-    let why = "stands under another key";
+    let why = "stored under the wrong key";
     assert_eq!(PartitionMachine::restore(LOG, rows), Err(CorruptState::Row { table: Table::Core, why }));
 }
 

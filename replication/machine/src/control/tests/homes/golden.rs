@@ -11,7 +11,7 @@ use super::super::golden::{bytes, hex};
 use super::super::linking::region;
 use super::stories::{act, settle_orphan};
 use super::world::{Shape, World};
-use crate::control::{ControlChange, ControlCommand, HomeAct};
+use crate::control::{ControlChange, ControlCommand, HomeAction};
 use crate::{Command, Table};
 
 fn namespaces() -> Vec<NamespaceTold> {
@@ -61,12 +61,18 @@ fn changes() -> [ControlChange; 7] {
     });
     let (told, offer) = (Box::new(told), Box::new(offer));
     [
-        act(HomeAct::HandTo(region("us"))),
-        ControlChange::Follow { from: region("eu"), told: told.clone(), copies: 3, seed: 7 },
-        ControlChange::TakeOffer { from: region("us"), offer: offer.clone(), copies: 3, seed: 7 },
+        act(HomeAction::HandTo(region("us"))),
+        ControlChange::Follow { from: region("eu"), told: told.clone(), replica_count: 3, seed: 7 },
+        ControlChange::TakeOffer { from: region("us"), offer: offer.clone(), replica_count: 3, seed: 7 },
         settle_orphan("t", true),
-        ControlChange::FollowWithHistory { from: region("eu"), told, history, copies: 3, seed: 7 },
-        ControlChange::TakeOfferWithRevisions { from: region("us"), offer, revisions, copies: 3, seed: 7 },
+        ControlChange::FollowWithHistory { from: region("eu"), told, history, replica_count: 3, seed: 7 },
+        ControlChange::TakeOfferWithRevisions {
+            from: region("us"),
+            offer,
+            revisions,
+            replica_count: 3,
+            seed: 7,
+        },
         ControlChange::AdvanceHomeVersion { tenant: "acme".into(), past: at(2) },
     ]
 }
@@ -103,17 +109,17 @@ const ROWS: [(Table, &str, &str); 4] = [
         "010764656661756c7402026575ac0201010275730700020265750275730006",
     ),
     (
-        Table::Standing,
+        Table::HomeStatus,
         "000764656661756c74000473686f700000",
         "010764656661756c740473686f700000000002026575ac02",
     ),
     (
-        Table::Standing,
+        Table::HomeStatus,
         "000764656661756c74000473686f70000174",
         "010764656661756c740473686f7001740001026575ac020402026575ac02",
     ),
     (
-        Table::Standing,
+        Table::HomeStatus,
         "000764656661756c74000473686f7000046d696e65",
         "010764656661756c740473686f70046d696e6501",
     ),
@@ -133,9 +139,12 @@ fn each_row_of_homes_is_written_and_read_as_in_version_1() {
     };
     world.ok("us", super::stories::namespace("shop"));
     world.ok("us", super::super::create("shop/mine", 1, 1, ""));
-    world.ok("us", ControlChange::Follow { from: region("eu"), told: Box::new(told), copies: 1, seed: 7 });
+    world.ok(
+        "us",
+        ControlChange::Follow { from: region("eu"), told: Box::new(told), replica_count: 1, seed: 7 },
+    );
     let us = world.at("us");
-    let of_homes = |table: &Table| matches!(table, Table::TenantHome | Table::Standing);
+    let of_homes = |table: &Table| matches!(table, Table::TenantHome | Table::HomeStatus);
     let row = |((table, key), value): (&(Table, Vec<u8>), &Vec<u8>)| (*table, hex(key), hex(value));
     let all: Vec<_> = us.disk.iter().filter(|((table, _), _)| of_homes(table)).map(row).collect();
     let golden = ROWS.map(|(table, key, value)| (table, key.to_owned(), value.to_owned()));

@@ -1,4 +1,4 @@
-//! Regions that tell each other of tenants (CTL-1): stories, and random schedules of up to four of them.
+//! Tenant metadata replication (CTL-1): scenarios, and random schedules of up to four regions.
 
 mod golden;
 mod restores;

@@ -7,8 +7,8 @@ use super::super::linking::region;
 use super::super::{Cluster, create, delete, finish, topic};
 use super::stories::{act, configure, govern, grow, namespace, partitions, settle_orphan, settled, share};
 use super::world::{Shape, World};
-use crate::control::{ControlChange, ControlCommand, HomeAct};
-use crate::{At, Table};
+use crate::control::{ControlChange, ControlCommand, HomeAction};
+use crate::{EntryId, Table};
 
 const BOTH: [&str; 2] = ["eu", "us"];
 /// Which regions are at the latest level: every mix of two.
@@ -68,7 +68,7 @@ fn topic_that_a_restored_home_lost_becomes_an_orphan_at_every_level() {
             }
             work(&mut world);
             if promote {
-                world.ok("eu", act(HomeAct::Promote));
+                world.ok("eu", act(HomeAction::Promote));
             }
             talk(&mut world);
             world.ok("eu", create("shop/last", 1, 1, ""));
@@ -126,7 +126,7 @@ fn restored_home_is_followed_again_without_a_promotion() {
 fn restored_home_does_not_displace_a_region_that_was_promoted() {
     let mut world = sharing(&BOTH, Shape::Mesh, &BOTH);
     lose(&mut world, [create("shop/late", 1, 1, "")]);
-    world.ok("us", act(HomeAct::Promote));
+    world.ok("us", act(HomeAction::Promote));
     settled(&mut world);
     assert_eq!(world.at("eu").machine.home("default").expect("a home").at.home, region("us"));
     assert_eq!(partitions(&mut world, "eu", "shop/late"), Some(1));
@@ -184,7 +184,7 @@ fn reinstalled_home_orphans_topics_and_keeps_namespaces() {
     for change in [namespace("air"), share("air", &BOTH), create("air/a", 1, 1, "")] {
         world.ok("eu", change);
     }
-    for change in [namespace("empty"), share("empty", &BOTH), act(HomeAct::Promote)] {
+    for change in [namespace("empty"), share("empty", &BOTH), act(HomeAction::Promote)] {
         world.ok("eu", change);
     }
     settled(&mut world);
@@ -282,7 +282,7 @@ fn topic_from_before_the_upgrade_gets_its_id_and_can_be_deleted() {
 fn deletion_by_a_promoted_home_reaches_the_old_one() {
     let mut world = sharing(&BOTH, Shape::Mesh, &BOTH);
     world.ok("eu", create("shop/alone", 1, 1, ""));
-    world.ok("us", act(HomeAct::Promote));
+    world.ok("us", act(HomeAction::Promote));
     world.ok("us", delete("shop/t"));
     talk(&mut world);
     assert_eq!(
@@ -308,7 +308,7 @@ fn deletion_whose_record_is_gone_leaves_an_orphan() {
         [made, delete("shop/churn"), finish("shop/churn")]
     });
     for change in [delete("shop/t"), delete("shop/recent")].into_iter().chain(churn) {
-        let at = At { term: 1, index: machine.last_applied().index + 1 };
+        let at = EntryId { term: 1, index: machine.last_applied().index + 1 };
         let command = ControlCommand { stamp: machine.last_stamp(), change };
         machine.apply(at, &command, &mut Vec::new()).result.expect("accepted");
     }
@@ -345,7 +345,7 @@ fn level_1_region_hears_nothing_of_a_restored_home_until_that_is_promoted() {
     work(&mut world);
     talk(&mut world);
     assert_eq!(partitions(&mut world, "ap", "shop/new0"), None);
-    world.ok("eu", act(HomeAct::Promote));
+    world.ok("eu", act(HomeAction::Promote));
     talk(&mut world);
     assert_eq!(partitions(&mut world, "ap", "shop/new0"), Some(1));
     assert!(

@@ -1,5 +1,7 @@
-//! Random schedules: operators act anywhere, what regions say is lost, repeated and disordered, homes move and are
-//! promoted. In the end all regions share the same, and nothing is gone that nobody deleted.
+//! Random schedules of tenant metadata replication.
+//!
+//! Operators act in any region, messages are lost, duplicated and reordered, and homes are handed over and promoted. In
+//! the end all regions agree, and only what was deleted is gone.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,7 +13,7 @@ use super::super::linking::region;
 use super::super::{Cluster, create, delete};
 use super::stories::{self, act, configure, govern, grow, namespace, settle_orphan, share};
 use super::world::{Letter, Said, Shape, World};
-use crate::control::HomeAct;
+use crate::control::HomeAction;
 use crate::{Mutant, with_mutant};
 
 met!(
@@ -196,8 +198,8 @@ impl Run {
             13..=15 => (grow(topic, 2 + self.dice.below(2) as u32), Met::TopicGrown),
             16..=17 => (configure(topic, 1 + self.dice.below(9)), Met::TopicConfigured),
             18 => (govern(space, 1 + self.dice.below(9)), Met::NamespaceConfigured),
-            19..=20 => (act(HomeAct::HandTo(region(self.dice.of(&all)))), Met::HomeHandedOver),
-            21 if self.promotes => (act(HomeAct::Promote), Met::HomePromoted),
+            19..=20 => (act(HomeAction::HandTo(region(self.dice.of(&all)))), Met::HomeHandedOver),
+            21 if self.promotes => (act(HomeAction::Promote), Met::HomePromoted),
             22 => (settle_orphan(topic, true), Met::OrphanAdopted),
             _ => (settle_orphan(topic, false), Met::OrphanDropped),
         };

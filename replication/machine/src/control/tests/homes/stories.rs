@@ -1,4 +1,4 @@
-//! Stories of two to four regions. Those named after Apache Pulsar's issues are what its users met there.
+//! Scenarios of two to four regions. Those named after Apache Pulsar issues reproduce problems reported there.
 
 use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{HomeVersion, NamespaceTold, TenantAsk, TenantTold};
@@ -8,7 +8,7 @@ use meridian_model::{Region, RegionSet};
 use super::super::linking::region;
 use super::super::{create, delete, topic};
 use super::world::{Shape, World};
-use crate::control::{ControlChange, HomeAct};
+use crate::control::{ControlChange, HomeAction};
 
 pub(super) fn namespace(name: &str) -> ControlChange {
     let (tenant, request_id) = ("default".into(), String::new());
@@ -26,7 +26,7 @@ pub(super) fn share(namespace: &str, regions: &[&str]) -> ControlChange {
     }
 }
 
-pub(super) fn act(act: HomeAct) -> ControlChange {
+pub(super) fn act(act: HomeAction) -> ControlChange {
     ControlChange::ActOnHome { tenant: "default".into(), act, request_id: String::new() }
 }
 
@@ -82,7 +82,7 @@ pub(super) fn partitions(world: &mut World, at: &str, name: &str) -> Option<usiz
 
 /// Pulsar #11376, PIP-433: topic policies reach the other clusters late, or never.
 #[test]
-fn what_is_said_once_holds_in_every_region() {
+fn metadata_change_reaches_every_region() {
     let mut world = sharing(&["eu", "us", "ap"], Shape::Mesh);
     world.ok("eu", create("shop/orders", 1, 2, ""));
     settled(&mut world);
@@ -201,7 +201,8 @@ fn what_was_deleted_does_not_come_back_by_an_offer_that_was_late() {
     assert_eq!(partitions(&mut world, "eu", "shop/old"), Some(1));
     world.ok("eu", delete("shop/old"));
     settled(&mut world);
-    let change = ControlChange::TakeOffer { from: region("us"), offer: Box::new(offer), copies: 1, seed: 1 };
+    let change =
+        ControlChange::TakeOffer { from: region("us"), offer: Box::new(offer), replica_count: 1, seed: 1 };
     assert!(world.asks("eu", change).is_err(), "it was true then");
     assert_eq!(partitions(&mut world, "eu", "shop/old"), None);
 }
@@ -226,7 +227,7 @@ fn a_topic_that_was_deleted_and_created_again_is_another_one_everywhere() {
 fn while_a_home_is_handed_over_nobody_changes_what_is_shared() {
     let mut world = sharing(&["eu", "us"], Shape::Mesh);
     world.ok("eu", create("shop/a", 1, 1, ""));
-    world.ok("eu", act(HomeAct::HandTo(region("us"))));
+    world.ok("eu", act(HomeAction::HandTo(region("us"))));
     for name in ["eu", "us"] {
         let refusal = world.asks(name, create("shop/b", 1, 1, "")).expect_err("refused");
         assert_eq!(refusal.reason(), "OTHER_HOME", "in {name}");
@@ -247,9 +248,9 @@ fn while_a_home_is_handed_over_nobody_changes_what_is_shared() {
 #[test]
 fn a_home_goes_only_where_everything_that_is_shared_is() {
     let mut world = sharing(&["eu", "us"], Shape::Mesh);
-    let refusal = world.asks("eu", act(HomeAct::HandTo(region("ap")))).expect_err("refused");
+    let refusal = world.asks("eu", act(HomeAction::HandTo(region("ap")))).expect_err("refused");
     assert!(refusal.to_string().contains("shop does not replicate to ap"), "{refusal}");
-    let refusal = world.asks("us", act(HomeAct::HandTo(region("us")))).expect_err("refused");
+    let refusal = world.asks("us", act(HomeAction::HandTo(region("us")))).expect_err("refused");
     assert_eq!(refusal.reason(), "OTHER_HOME");
 }
 
@@ -261,7 +262,7 @@ fn a_home_that_returns_steps_down_and_what_it_did_alone_is_orphaned_until_somebo
     for name in ["shop/kept", "shop/dropped"] {
         world.ok("eu", create(name, 1, 1, ""));
     }
-    world.ok("us", act(HomeAct::Promote));
+    world.ok("us", act(HomeAction::Promote));
     world.ok("us", delete("shop/known"));
     assert!(world.settle());
     let orphans: Vec<_> = world.at("eu").machine.orphans("default").cloned().collect();
@@ -279,7 +280,7 @@ fn a_home_that_returns_steps_down_and_what_it_did_alone_is_orphaned_until_somebo
 
 /// GEO-5: another region does not widen where messages may be.
 #[test]
-fn where_messages_may_be_binds_whatever_another_region_says() {
+fn local_residency_rule_overrides_the_home() {
     let mut world = World::new(&["eu", "us", "ap"], Shape::Mesh);
     world.ok("us", namespace("shop"));
     let mut only = share("shop", &["us"]);
@@ -300,7 +301,7 @@ fn where_messages_may_be_binds_whatever_another_region_says() {
 
 /// Nothing is believed that the link may not assert.
 #[test]
-fn a_region_speaks_for_no_home_but_its_own_and_those_behind_it() {
+fn metadata_is_accepted_only_from_its_routed_source() {
     let mut world = sharing(&["eu", "us", "ap"], Shape::Mesh);
     let told = TenantTold {
         tenant: "default".into(),
@@ -311,10 +312,17 @@ fn a_region_speaks_for_no_home_but_its_own_and_those_behind_it() {
         elsewhere: Vec::new(),
         asked: Vec::new(),
     };
-    let change =
-        |from: Region| ControlChange::Follow { from, told: Box::new(told.clone()), copies: 1, seed: 1 };
+    let change = |from: Region| ControlChange::Follow {
+        from,
+        told: Box::new(told.clone()),
+        replica_count: 1,
+        seed: 1,
+    };
     let refusal = world.asks("us", change(region("ap"))).expect_err("refused");
-    assert!(refusal.to_string().contains("ap does not speak for eu"), "{refusal}");
+    assert!(
+        refusal.to_string().contains("ap is not the metadata source for the home region eu"),
+        "{refusal}"
+    );
 }
 
 #[test]
@@ -354,7 +362,7 @@ fn the_answer_to_an_old_question_deletes_nothing() {
     let old = TenantAsk { tenant: "default".into(), shared: Vec::new(), newer: None };
     let told =
         Box::new(world.at("eu").machine.tell(&region("us"), &old, FeatureLevel::BASE).expect("told").0);
-    let late = ControlChange::Follow { from: region("eu"), told, copies: 1, seed: 1 };
+    let late = ControlChange::Follow { from: region("eu"), told, replica_count: 1, seed: 1 };
     world.asks("us", late).expect_err("to be asked for again");
     assert_eq!(partitions(&mut world, "us", "shop/t"), Some(1));
     settled(&mut world);
@@ -363,7 +371,7 @@ fn the_answer_to_an_old_question_deletes_nothing() {
 
 /// A region between two others tells nothing that it has not whole itself.
 #[test]
-fn half_of_what_a_home_says_is_not_passed_on() {
+fn partly_applied_metadata_is_not_forwarded() {
     let mut world = sharing(&["eu", "us", "ap"], Shape::Chain);
     world.ok("us", namespace("air"));
     let mut only = share("air", &["us"]);
@@ -395,7 +403,7 @@ fn a_region_that_shares_nothing_is_as_it_was() {
 
 /// For planted faults: every story, one after the other.
 pub(super) const ALL: [fn(); 17] = [
-    what_is_said_once_holds_in_every_region,
+    metadata_change_reaches_every_region,
     in_a_star_and_in_a_chain_the_ends_hear_of_it_from_between,
     only_the_home_changes_what_is_shared_and_the_refusal_names_it,
     topics_that_both_sides_have_are_one_and_the_larger_number_of_partitions_wins,
@@ -405,11 +413,11 @@ pub(super) const ALL: [fn(); 17] = [
     while_a_home_is_handed_over_nobody_changes_what_is_shared,
     a_home_goes_only_where_everything_that_is_shared_is,
     a_home_that_returns_steps_down_and_what_it_did_alone_is_orphaned_until_somebody_decides,
-    where_messages_may_be_binds_whatever_another_region_says,
-    a_region_speaks_for_no_home_but_its_own_and_those_behind_it,
+    local_residency_rule_overrides_the_home,
+    metadata_is_accepted_only_from_its_routed_source,
     a_namespace_that_leaves_a_region_stays_there_as_its_own,
     a_namespace_that_its_home_deletes_is_deleted_everywhere,
     the_answer_to_an_old_question_deletes_nothing,
-    half_of_what_a_home_says_is_not_passed_on,
+    partly_applied_metadata_is_not_forwarded,
     a_region_that_shares_nothing_is_as_it_was,
 ];

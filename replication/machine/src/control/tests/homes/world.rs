@@ -1,4 +1,4 @@
-//! Some regions, what operators do in them, and a network that loses, repeats and disorders what they say.
+//! Simulated regions, operator actions, and a network that loses, duplicates and reorders messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use meridian_model::{Region, TopicName};
 
 use super::super::linking::{link, name_region, put, region, route};
 use super::super::{Cluster, finish};
-use crate::control::{ControlChange, ControlDone, ControlRefusal, Received};
+use crate::control::{ControlChange, ControlDone, ControlRefusal, ReceivedMetadata};
 
 /// By which ways regions are linked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,8 +184,11 @@ impl World {
             }
             Said::Told(told, history) => {
                 let seen_behind = self.seen_behind.contains(&to);
-                let change =
-                    machine.follow_command(Received { from, told: *told, history, seen_behind }, 2, seed);
+                let change = machine.follow_command(
+                    ReceivedMetadata { from, told: *told, history, seen_behind },
+                    2,
+                    seed,
+                );
                 if self.take(&to, change) {
                     self.seen_behind.remove(&to);
                 }
@@ -193,8 +196,14 @@ impl World {
             Said::Offer(offer, revisions) if machine.wants(&from, &offer, &revisions) => {
                 let (offer, copies) = (Box::new(offer), 2);
                 let change = match revisions.is_empty() {
-                    true => ControlChange::TakeOffer { from, offer, copies, seed },
-                    false => ControlChange::TakeOfferWithRevisions { from, offer, revisions, copies, seed },
+                    true => ControlChange::TakeOffer { from, offer, replica_count: copies, seed },
+                    false => ControlChange::TakeOfferWithRevisions {
+                        from,
+                        offer,
+                        revisions,
+                        replica_count: copies,
+                        seed,
+                    },
                 };
                 self.take(&to, change);
             }

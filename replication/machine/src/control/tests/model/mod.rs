@@ -1,9 +1,8 @@
-//! The control group said plainly, without any of the machine's code: what each reply must be, and what the
-//! state is after it.
+//! An independent model of the control group, which predicts each reply and the resulting state.
 
-mod duties;
 mod moves;
 mod names;
+mod node_states;
 mod nodes;
 mod policies;
 mod regions;
@@ -18,7 +17,7 @@ use meridian_model::topology::{DeliveryPolicy, NamespacePolicy, NodeRecord, Topi
 use meridian_model::{Incarnation, LogId, Region, TopicName};
 
 use super::coverage::{Coverage, Met};
-use crate::At;
+use crate::EntryId;
 use crate::control::{
     Bounds, ControlChange, ControlDone, ControlMachine, ControlRefusal, ControlReply, Subscription,
 };
@@ -67,7 +66,7 @@ pub(super) type Made = (u64, u64);
 /// Everything the control group knows.
 pub(super) struct Model {
     pub(super) bounds: Bounds,
-    pub(super) at: At,
+    pub(super) at: EntryId,
     pub(super) stamp: u64,
     /// Id, name, and when.
     pub(super) cluster: Option<(u128, String, u64)>,
@@ -83,8 +82,8 @@ pub(super) struct Model {
     /// Changes whose request was forgotten, and those refused before there was a cluster.
     pub(super) forgotten: VecDeque<ControlChange>,
     pub(super) unheard: Vec<ControlChange>,
-    pub(super) log_start: Option<At>,
-    pub(super) log_closed: Option<At>,
+    pub(super) log_start: Option<EntryId>,
+    pub(super) log_closed: Option<EntryId>,
     pub(super) draining: BTreeSet<u64>,
     pub(super) leaving: BTreeSet<u64>,
     /// The life in which each node left that is not back.
@@ -114,7 +113,7 @@ impl Model {
     pub(super) fn new(bounds: Bounds) -> Self {
         Self {
             bounds,
-            at: At::default(),
+            at: EntryId::default(),
             stamp: 0,
             cluster: None,
             nodes: BTreeMap::new(),
@@ -153,14 +152,14 @@ impl Model {
         self.topics.values().map(|t| t.partitions.len() as u64).sum()
     }
 
-    pub(super) fn skip(&mut self, at: At) {
+    pub(super) fn skip(&mut self, at: EntryId) {
         self.at = at;
     }
 
     /// Takes a command, and judges the machine's reply to it.
     pub(super) fn apply(
         &mut self,
-        at: At,
+        at: EntryId,
         stamp: u64,
         change: &ControlChange,
         (got, machine): (&ControlReply, &ControlMachine),
@@ -221,9 +220,9 @@ impl Model {
             }
             ControlChange::OpenProducer { topic, name, .. } => self.open_producer(topic, name, met),
             ControlChange::TrimLog { closed } => self.trim_log(*closed, met),
-            ControlChange::SetDuty { node, duty } => self.set_duty(node.0, *duty, met),
+            ControlChange::SetNodeState { node, node_state } => self.set_node_state(node.0, *node_state, met),
             ControlChange::ForgetNode { node } => self.forget(node.0, met),
-            ControlChange::MoveCopy { group, from, to } => self.move_copy(group.0, from.0, to.0, met),
+            ControlChange::MoveReplica { group, from, to } => self.move_replica(group.0, from.0, to.0, met),
             ControlChange::FinishMove { group, replica } => self.finish_move(group.0, replica.0, met),
             ControlChange::PreferLeader { group, node } => self.prefer_leader(group.0, node.0, met),
             ControlChange::CreateSubscription { topic, name, begin, settings, .. } => {

@@ -1,4 +1,4 @@
-//! Copies that move, and leaders that are named anew; and what holds wherever copies are.
+//! The model of replica moves and preferred leaders, and the invariants of placement.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use meridian_model::{NodeId, TopicName};
 
 use super::{Model, Refused, Verdict, refuse};
 use crate::control::tests::coverage::{Coverage, Met};
-use crate::control::{ControlDone, Duty};
+use crate::control::{ControlDone, NodeState};
 
 /// A copy that has been placed elsewhere.
 pub(in crate::control::tests) struct Moving {
@@ -43,7 +43,7 @@ impl Model {
         }
     }
 
-    pub(super) fn move_copy(&mut self, group: u64, from: u64, to: u64, met: &mut Coverage) -> Verdict {
+    pub(super) fn move_replica(&mut self, group: u64, from: u64, to: u64, met: &mut Coverage) -> Verdict {
         let Some(target) = self.nodes.get(&to) else {
             let gone = self.gone.contains_key(&to);
             let refused = Refused::NotFound(format!("nodes/{to}"));
@@ -73,13 +73,13 @@ impl Model {
         let placement = &self.topics[&name].partitions[number];
         let on = |node: u64| placement.replicas.iter().position(|copy| copy.node.0 == node);
         if !renewed && on(to).is_some() {
-            return conflict(met, Met::MoveOntoCopy);
+            return conflict(met, Met::MoveOntoReplica);
         }
-        let Some(place) = on(from) else { return conflict(met, Met::MoveOfNoCopy) };
+        let Some(place) = on(from) else { return conflict(met, Met::MoveOfNoReplica) };
         let (old, led) = (placement.replicas[place], placement.preferred_leader.0 == from);
         met.met(match (renewed, led) {
-            (true, _) if self.duty(to) != Duty::Serving => Met::CopyRenewedOffDuty,
-            (true, _) => Met::CopyRenewed,
+            (true, _) if self.node_state(to) != NodeState::Serving => Met::ReplicaRenewedOnNonServingNode,
+            (true, _) => Met::ReplicaRenewed,
             (false, true) => Met::MovedWithLeadership,
             (false, false) => Met::MovedFollower,
         });
@@ -134,7 +134,7 @@ impl Model {
             let goes = self.moving_of(group).any(|moving| moving.old.node.0 == node);
             return refuse(
                 met,
-                if goes { Met::PreferCopyOnItsWay } else { Met::PreferNoCopy },
+                if goes { Met::PreferReplicaOnItsWay } else { Met::PreferNoReplica },
                 Refused::Conflict,
             );
         }

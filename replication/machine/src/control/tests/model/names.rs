@@ -1,4 +1,4 @@
-//! Tenants, namespaces, and producers that chose their name.
+//! The model of tenants, namespaces and named producers.
 
 use meridian_model::{ProducerId, TopicName};
 

@@ -1,4 +1,4 @@
-//! Forming the cluster, and nodes that come, return and lose their disks.
+//! The model of cluster formation, and of nodes that join, restart and lose their disks.
 
 use std::collections::BTreeSet;
 
@@ -78,12 +78,12 @@ impl Model {
         if wiped {
             self.meet_wiped(said.node.0, met);
         }
-        let replaced = if wiped { self.replace_copies(&record) } else { 0 };
+        let replaced = if wiped { self.replace_replicas(&record) } else { 0 };
         let back = self.gone.remove(&said.node.0).is_some();
         met.met(match self.nodes.get(&said.node.0) {
             None if back => Met::NodeBackInNewLife,
             None => Met::NodeNew,
-            Some(_) if replaced > 0 => Met::NodeWipedWithCopies,
+            Some(_) if replaced > 0 => Met::NodeWipedWithReplicas,
             Some(_) if wiped => Met::NodeWipedIdle,
             Some(known) if *known == record => Met::NodeAgain,
             Some(_) => Met::NodeMoved,
@@ -99,7 +99,7 @@ impl Model {
     }
 
     /// In order of topic and partition: each copy on the disk that is gone gets the next number.
-    fn replace_copies(&mut self, record: &NodeRecord) -> u32 {
+    fn replace_replicas(&mut self, record: &NodeRecord) -> u32 {
         let mut next = self.next_replica;
         let first = next;
         for topic in self.topics.values_mut() {

@@ -1,4 +1,4 @@
-//! What namespaces say of the messages in their topics.
+//! The model of namespace policies.
 
 use meridian_model::TopicName;
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, NamespacePolicy};

@@ -1,4 +1,4 @@
-//! Regions, links, and by which ways messages go.
+//! The model of regions, links and routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

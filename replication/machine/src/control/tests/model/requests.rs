@@ -1,4 +1,4 @@
-//! Requests that are answered as they were the first time.
+//! The model of idempotent requests.
 
 use std::mem::{Discriminant, discriminant};
 
@@ -48,9 +48,9 @@ pub(in crate::control::tests) fn request_id(change: &mut ControlChange) -> Optio
         | ControlChange::RegisterNode { .. }
         | ControlChange::FinishDelete { .. }
         | ControlChange::TrimLog { .. }
-        | ControlChange::SetDuty { .. }
+        | ControlChange::SetNodeState { .. }
         | ControlChange::ForgetNode { .. }
-        | ControlChange::MoveCopy { .. }
+        | ControlChange::MoveReplica { .. }
         | ControlChange::FinishMove { .. }
         | ControlChange::PreferLeader { .. }
         | ControlChange::NameRegion { .. }

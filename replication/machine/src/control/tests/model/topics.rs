@@ -1,4 +1,4 @@
-//! Topics, and what must hold of the places that the machine chose for their partitions.
+//! The model of topics, and the invariants of their partitions' placement.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::control::tests::coverage::{Coverage, Met};
 use crate::control::{ControlChange, ControlDone, ControlMachine};
 
 /// Where a topic stands: nowhere, being deleted, or alive.
-enum Standing<'a> {
+enum TopicStatus<'a> {
     Unknown,
     Deleting,
     Live(&'a mut Topic),
@@ -21,11 +21,11 @@ fn keeps_nothing(retention: Retention) -> bool {
 }
 
 impl Model {
-    fn standing(&mut self, name: &TopicName) -> Standing<'_> {
+    fn topic_status(&mut self, name: &TopicName) -> TopicStatus<'_> {
         match self.topics.get_mut(name) {
-            None => Standing::Unknown,
-            Some(topic) if topic.deleting => Standing::Deleting,
-            Some(topic) => Standing::Live(topic),
+            None => TopicStatus::Unknown,
+            Some(topic) if topic.deleting => TopicStatus::Deleting,
+            Some(topic) => TopicStatus::Live(topic),
         }
     }
 
@@ -39,10 +39,10 @@ impl Model {
             let refused = Refused::NotFound(format!("tenants/{}/namespaces/{}", home.0, home.1));
             return refuse(met, Met::TopicOfUnknownNamespace, refused);
         }
-        match self.standing(name) {
-            Standing::Live(_) => return refuse(met, Met::TopicExists, Refused::Exists(name.resource())),
-            Standing::Deleting => return refuse(met, Met::TopicOfNameDeleting, Refused::Conflict),
-            Standing::Unknown => {}
+        match self.topic_status(name) {
+            TopicStatus::Live(_) => return refuse(met, Met::TopicExists, Refused::Exists(name.resource())),
+            TopicStatus::Deleting => return refuse(met, Met::TopicOfNameDeleting, Refused::Conflict),
+            TopicStatus::Unknown => {}
         }
         let bounds = self.bounds;
         let have = self.staying().count() as u32;
@@ -53,7 +53,7 @@ impl Model {
                 (Met::TopicTooManyPartitions, Refused::Limit("partitions of a topic", max))
             }
             () if keeps_nothing(retention) => (Met::TopicBadRetention, Refused::Invalid("retention")),
-            () if replication == 0 => (Met::TopicNoCopies, Refused::Invalid("replication")),
+            () if replication == 0 => (Met::TopicNoReplicas, Refused::Invalid("replication")),
             () if self.topics.len() == bounds.topics_max => {
                 (Met::TopicsAtLimit, Refused::Limit("topics", bounds.topics_max as u64))
             }
@@ -108,13 +108,13 @@ impl Model {
         if keeps_nothing(retention) {
             return refuse(met, Met::UpdateBadRetention, Refused::Invalid("retention"));
         }
-        match self.standing(name) {
-            Standing::Unknown => refuse(met, Met::UpdateUnknown, Refused::NotFound(name.resource())),
-            Standing::Deleting => refuse(met, Met::UpdateDeleting, Refused::Conflict),
-            Standing::Live(topic) if expected.is_some_and(|expected| expected != topic.version) => {
+        match self.topic_status(name) {
+            TopicStatus::Unknown => refuse(met, Met::UpdateUnknown, Refused::NotFound(name.resource())),
+            TopicStatus::Deleting => refuse(met, Met::UpdateDeleting, Refused::Conflict),
+            TopicStatus::Live(topic) if expected.is_some_and(|expected| expected != topic.version) => {
                 refuse(met, Met::UpdateOtherVersion, Refused::Conflict)
             }
-            Standing::Live(topic) => {
+            TopicStatus::Live(topic) => {
                 met.met(if expected.is_some() { Met::TopicUpdatedAsExpected } else { Met::TopicUpdated });
                 (topic.retention, topic.version) = (retention, index);
                 Ok(ControlDone::Changed)
@@ -160,10 +160,10 @@ impl Model {
             return refuse(met, Met::AddTooMany, refused);
         }
         let next = GroupId(self.next_group);
-        let topic = match self.standing(name) {
-            Standing::Unknown => return refuse(met, Met::AddUnknown, Refused::NotFound(name.resource())),
-            Standing::Deleting => return refuse(met, Met::AddDeleting, Refused::Conflict),
-            Standing::Live(topic) => topic,
+        let topic = match self.topic_status(name) {
+            TopicStatus::Unknown => return refuse(met, Met::AddUnknown, Refused::NotFound(name.resource())),
+            TopicStatus::Deleting => return refuse(met, Met::AddDeleting, Refused::Conflict),
+            TopicStatus::Live(topic) => topic,
         };
         let present = topic.partitions.len() as u32;
         if total < present {
@@ -183,10 +183,10 @@ impl Model {
 
     pub(super) fn delete_topic(&mut self, name: &TopicName, met: &mut Coverage) -> Verdict {
         let index = self.at.index;
-        match self.standing(name) {
-            Standing::Unknown => refuse(met, Met::DeleteUnknown, Refused::NotFound(name.resource())),
-            Standing::Deleting => refuse(met, Met::DeleteDeleting, Refused::Conflict),
-            Standing::Live(topic) => {
+        match self.topic_status(name) {
+            TopicStatus::Unknown => refuse(met, Met::DeleteUnknown, Refused::NotFound(name.resource())),
+            TopicStatus::Deleting => refuse(met, Met::DeleteDeleting, Refused::Conflict),
+            TopicStatus::Live(topic) => {
                 met.met(Met::TopicDeleted);
                 (topic.deleting, topic.version) = (true, index);
                 Ok(ControlDone::Changed)
@@ -252,7 +252,7 @@ impl Model {
     }
 
     /// The nodes that new copies may go to: those that serve, with those that are drained where they are few.
-    fn open_to_copies(&self, replication: usize, met: &mut Coverage) -> BTreeSet<u64> {
+    fn open_to_replicas(&self, replication: usize, met: &mut Coverage) -> BTreeSet<u64> {
         let staying: BTreeSet<u64> = self.staying().collect();
         let serving: BTreeSet<u64> = staying.difference(&self.draining).copied().collect();
         if !self.leaving.is_empty() {
@@ -273,7 +273,7 @@ impl Model {
 
     /// New ids, one copy a node, all of its present life, over as many zones as can be.
     fn is_sound(&mut self, placement: &Placement, replication: usize, met: &mut Coverage) -> bool {
-        let open = self.open_to_copies(replication, met);
+        let open = self.open_to_replicas(replication, met);
         let first = self.next_replica;
         let ids: Vec<u64> = placement.replicas.iter().map(|r| r.replica.0).collect();
         self.next_replica += ids.len() as u64;

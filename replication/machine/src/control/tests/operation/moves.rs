@@ -1,4 +1,4 @@
-//! Dice for what nodes are there for, and for copies that move.
+//! Generates random node state changes and replica moves.
 
 use meridian_model::topology::{NodeRecord, Placement};
 use meridian_model::{GroupId, Incarnation, NodeId, ReplicaId};
@@ -6,7 +6,7 @@ use meridian_model::{GroupId, Incarnation, NodeId, ReplicaId};
 use super::super::model::{Model, Moving};
 use super::super::node;
 use super::Dice;
-use crate::control::{ControlChange, Duty};
+use crate::control::{ControlChange, NodeState};
 
 /// Of 32 operations. Where nothing can move yet, mostly something that changes this.
 pub(super) fn change(operation: u64, dice: &mut Dice<'_>, model: &Model) -> ControlChange {
@@ -17,10 +17,10 @@ pub(super) fn change(operation: u64, dice: &mut Dice<'_>, model: &Model) -> Cont
         return change;
     }
     match operation {
-        0..=6 => set_duty(dice, model),
+        0..=6 => set_node_state(dice, model),
         7..=11 => forget(dice, model),
-        12..=20 => move_copy(dice, model),
-        21..=27 if model.moving.is_empty() && dice.below(8) > 0 => move_copy(dice, model),
+        12..=20 => move_replica(dice, model),
+        21..=27 if model.moving.is_empty() && dice.below(8) > 0 => move_replica(dice, model),
         21..=27 => finish_move(dice, model),
         _ => prefer_leader(dice, model),
     }
@@ -34,7 +34,7 @@ fn directed(dice: &mut Dice<'_>, model: &Model) -> Option<ControlChange> {
     };
     let deleting = || model.topics.values().find(|topic| topic.deleting)?.partitions.first();
     let forget = |node: u64| ControlChange::ForgetNode { node: NodeId(node) };
-    let move_to = |group, to| ControlChange::MoveCopy { group, from: NodeId(1), to: NodeId(to) };
+    let move_to = |group, to| ControlChange::MoveReplica { group, from: NodeId(1), to: NodeId(to) };
     match dice.below(16) {
         0 => dice.pick(model.gone.keys()).map(|gone| forget(*gone)),
         1..=2 => dice.pick(model.gone.keys()).map(|gone| move_to(GroupId(model.next_group - 1), *gone)),
@@ -44,7 +44,7 @@ fn directed(dice: &mut Dice<'_>, model: &Model) -> Option<ControlChange> {
         }),
         8 => on_its_way(&|group, _| model.home(*group).is_some_and(|(_, _, deleting)| deleting)),
         9..=10 => {
-            let leaves = |n: &&u64| model.copies_leaving(**n) > 0 && model.copies_on(**n) == 0;
+            let leaves = |n: &&u64| model.replicas_leaving(**n) > 0 && model.replicas_on(**n) == 0;
             model.leaving.iter().find(leaves).map(|n| forget(*n))
         }
         11 => model.draining.iter().next().map(|n| match dice.below(3) {
@@ -55,9 +55,10 @@ fn directed(dice: &mut Dice<'_>, model: &Model) -> Option<ControlChange> {
             let placed = deleting()?;
             Some(ControlChange::PreferLeader { group: placed.group, node: placed.preferred_leader })
         }
-        13 => {
-            Some(move_to(deleting()?.group, *model.nodes.keys().find(|n| model.duty(**n) == Duty::Serving)?))
-        }
+        13 => Some(move_to(
+            deleting()?.group,
+            *model.nodes.keys().find(|n| model.node_state(**n) == NodeState::Serving)?,
+        )),
         14 => {
             let ((group, _), moving) = model.moving.iter().next()?;
             Some(ControlChange::PreferLeader { group: GroupId(*group), node: moving.old.node })
@@ -65,7 +66,7 @@ fn directed(dice: &mut Dice<'_>, model: &Model) -> Option<ControlChange> {
         15 => {
             let two = |group: &&(u64, u64)| model.moving_of(group.0).count() > 1;
             let (group, _) = model.moving.keys().find(two)?;
-            let to = *model.nodes.keys().find(|n| model.duty(**n) == Duty::Serving)?;
+            let to = *model.nodes.keys().find(|n| model.node_state(**n) == NodeState::Serving)?;
             Some(move_to(GroupId(*group), to))
         }
         _ => None,
@@ -101,39 +102,39 @@ pub(super) fn unused(model: &Model) -> u64 {
     (1..8).find(|n| !model.nodes.contains_key(n) && !model.gone.contains_key(n)).unwrap_or(7)
 }
 
-fn set_duty(dice: &mut Dice<'_>, model: &Model) -> ControlChange {
+fn set_node_state(dice: &mut Dice<'_>, model: &Model) -> ControlChange {
     let known = |dice: &mut Dice<'_>| dice.pick(model.nodes.keys()).copied().unwrap_or(1);
     let special: Vec<u64> = model.draining.iter().chain(&model.leaving).copied().collect();
     let serving: Vec<u64> =
-        model.nodes.keys().filter(|n| model.duty(**n) == Duty::Serving).copied().collect();
+        model.nodes.keys().filter(|n| model.node_state(**n) == NodeState::Serving).copied().collect();
     // Toward the last that serves, and then that one, too.
     if serving.len() == 1 && dice.below(8) > 0 || serving.len() == 2 && dice.below(4) == 0 {
-        return ControlChange::SetDuty { node: NodeId(serving[0]), duty: Duty::Draining };
+        return ControlChange::SetNodeState { node: NodeId(serving[0]), node_state: NodeState::Draining };
     }
     let which = dice.below(16);
-    let (number, duty) = match which {
-        0 => (unknown(dice, model), Duty::Serving),
-        1 => (known(dice), Duty::Gone { incarnation: Incarnation::from_u128(5) }),
-        2..=4 if !special.is_empty() => (dice.pick(special.into_iter()).unwrap_or(1), Duty::Serving),
+    let (number, node_state) = match which {
+        0 => (unknown(dice, model), NodeState::Serving),
+        1 => (known(dice), NodeState::Gone { incarnation: Incarnation::from_u128(5) }),
+        2..=4 if !special.is_empty() => (dice.pick(special.into_iter()).unwrap_or(1), NodeState::Serving),
         5 if !model.leaving.is_empty() => {
-            (dice.pick(model.leaving.iter()).copied().unwrap_or(1), Duty::Draining)
+            (dice.pick(model.leaving.iter()).copied().unwrap_or(1), NodeState::Draining)
         }
-        3..=7 => (known(dice), Duty::Draining),
+        3..=7 => (known(dice), NodeState::Draining),
         8 => {
             let number = known(dice);
-            (number, model.duty(number))
+            (number, model.node_state(number))
         }
         _ => return leave(dice, model),
     };
-    ControlChange::SetDuty { node: NodeId(number), duty }
+    ControlChange::SetNodeState { node: NodeId(number), node_state }
 }
 
 /// A node should leave: often one that carries nothing.
 fn leave(dice: &mut Dice<'_>, model: &Model) -> ControlChange {
     let stay: Vec<u64> = model.nodes.keys().filter(|n| !model.leaving.contains(n)).copied().collect();
-    let idle = stay.iter().find(|n| model.copies_on(**n) == 0).copied().filter(|_| dice.below(3) == 0);
+    let idle = stay.iter().find(|n| model.replicas_on(**n) == 0).copied().filter(|_| dice.below(3) == 0);
     let number = idle.or_else(|| dice.pick(stay.iter()).copied()).unwrap_or(1);
-    ControlChange::SetDuty { node: NodeId(number), duty: Duty::Leaving }
+    ControlChange::SetNodeState { node: NodeId(number), node_state: NodeState::Leaving }
 }
 
 /// A number that no node has: one that has left where there is one, or one that never was.
@@ -145,14 +146,14 @@ fn unknown(dice: &mut Dice<'_>, model: &Model) -> u64 {
 }
 
 fn forget(dice: &mut Dice<'_>, model: &Model) -> ControlChange {
-    let busy = |n: &&u64| model.copies_on(**n) > 0;
+    let busy = |n: &&u64| model.replicas_on(**n) > 0;
     let which = dice.below(16);
     let of: Vec<u64> = match which {
         0..=2 => vec![unknown(dice, model)],
         3..=5 => model.draining.iter().copied().collect(),
         6..=7 => model.nodes.keys().copied().collect(),
         8..=10 => {
-            let on_its_way = |n: &&u64| model.copies_leaving(**n) > 0 && !busy(n);
+            let on_its_way = |n: &&u64| model.replicas_leaving(**n) > 0 && !busy(n);
             model.leaving.iter().filter(on_its_way).copied().collect()
         }
         _ => model.leaving.iter().copied().collect(),
@@ -160,7 +161,7 @@ fn forget(dice: &mut Dice<'_>, model: &Model) -> ControlChange {
     let idle = || model.leaving.iter().find(|n| !busy(n)).copied();
     match dice.pick(of.into_iter()).or_else(idle) {
         Some(number) => ControlChange::ForgetNode { node: NodeId(number) },
-        None if model.leaving.iter().any(|n| busy(&n)) => move_copy(dice, model),
+        None if model.leaving.iter().any(|n| busy(&n)) => move_replica(dice, model),
         None => leave(dice, model),
     }
 }
@@ -184,7 +185,7 @@ fn placement<'a>(
         .or_else(|| all().min_by_key(|(of, _)| *of != deleting).map(|(_, placed)| placed))
 }
 
-fn move_copy(dice: &mut Dice<'_>, model: &Model) -> ControlChange {
+fn move_replica(dice: &mut Dice<'_>, model: &Model) -> ControlChange {
     let placed = match dice.below(16) {
         0 => None,
         1..=2 => placement(dice, model, true, false),
@@ -192,41 +193,48 @@ fn move_copy(dice: &mut Dice<'_>, model: &Model) -> ControlChange {
         _ => placement(dice, model, false, false),
     };
     let Some(placed) = placed else {
-        let to = model.nodes.keys().find(|n| model.duty(**n) == Duty::Serving).copied().unwrap_or(1);
-        return ControlChange::MoveCopy { group: GroupId(model.next_group), from: NodeId(1), to: NodeId(to) };
+        let to =
+            model.nodes.keys().find(|n| model.node_state(**n) == NodeState::Serving).copied().unwrap_or(1);
+        return ControlChange::MoveReplica {
+            group: GroupId(model.next_group),
+            from: NodeId(1),
+            to: NodeId(to),
+        };
     };
     let on: Vec<u64> = placed.replicas.iter().map(|copy| copy.node.0).collect();
     let must_go = on.iter().find(|n| model.leaving.contains(*n)).copied();
     let some = dice.pick(on.iter()).copied().unwrap_or(1);
-    let free = |duty: Duty| model.nodes.keys().filter(move |n| model.duty(**n) == duty).copied();
-    let serving: Vec<u64> = free(Duty::Serving).filter(|n| !on.contains(n)).collect();
+    let free = |node_state: NodeState| {
+        model.nodes.keys().filter(move |n| model.node_state(**n) == node_state).copied()
+    };
+    let serving: Vec<u64> = free(NodeState::Serving).filter(|n| !on.contains(n)).collect();
     if serving.is_empty() && dice.below(4) > 0 {
         return room(dice, model);
     }
     let came_from = model.moving_of(placed.group.0).map(|moving| moving.old.node.0);
-    let old = came_from.filter(|n| model.duty(*n) == Duty::Serving && !on.contains(n)).last();
+    let old = came_from.filter(|n| model.node_state(*n) == NodeState::Serving && !on.contains(n)).last();
     let from = match dice.below(8) {
         0 => dice.pick(serving.iter()).copied().unwrap_or(9),
         1..=5 => must_go.unwrap_or(some),
         _ => some,
     };
-    let special = |duty| free(duty).next().or(serving.first().copied()).unwrap_or(some);
+    let special = |node_state| free(node_state).next().or(serving.first().copied()).unwrap_or(some);
     if dice.below(6) == 0
-        && let Some(off) = on.iter().find(|n| model.duty(**n) != Duty::Serving)
+        && let Some(off) = on.iter().find(|n| model.node_state(**n) != NodeState::Serving)
     {
-        return ControlChange::MoveCopy { group: placed.group, from: NodeId(*off), to: NodeId(*off) };
+        return ControlChange::MoveReplica { group: placed.group, from: NodeId(*off), to: NodeId(*off) };
     }
     let to = match dice.below(40) {
         0 => 9,
         1 => unknown(dice, model),
         2..=6 => on.iter().copied().find(|n| *n != from).unwrap_or(from),
         7 | 32..=36 => from,
-        8..=9 => special(Duty::Draining),
-        10..=12 => special(Duty::Leaving),
+        8..=9 => special(NodeState::Draining),
+        10..=12 => special(NodeState::Leaving),
         13..=18 => old.or_else(|| dice.pick(serving.iter()).copied()).unwrap_or(some),
         _ => dice.pick(serving.iter()).copied().unwrap_or(some),
     };
-    ControlChange::MoveCopy { group: placed.group, from: NodeId(from), to: NodeId(to) }
+    ControlChange::MoveReplica { group: placed.group, from: NodeId(from), to: NodeId(to) }
 }
 
 /// Another node, or one that serves again: so that a copy has somewhere to go.
@@ -237,7 +245,7 @@ fn room(dice: &mut Dice<'_>, model: &Model) -> ControlChange {
     }
     let special = model.draining.iter().chain(&model.leaving).next();
     let number = special.copied().unwrap_or_else(|| 1 + dice.below(5));
-    ControlChange::SetDuty { node: NodeId(number), duty: Duty::Serving }
+    ControlChange::SetNodeState { node: NodeId(number), node_state: NodeState::Serving }
 }
 
 fn finish_move(dice: &mut Dice<'_>, model: &Model) -> ControlChange {

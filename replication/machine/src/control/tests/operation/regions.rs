@@ -1,4 +1,4 @@
-//! Dice for regions, links and routes.
+//! Generates random changes of regions, links and routes.
 
 use meridian_geo_protocol::{Leg, RouteEpoch, Routes};
 use meridian_model::link::{Link, LinkTokens, ShipFrom};

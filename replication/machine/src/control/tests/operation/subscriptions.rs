@@ -1,4 +1,4 @@
-//! Dice for subscriptions.
+//! Generates random changes of subscriptions.
 
 use meridian_model::subscription::{Backoff, SubscriptionKind, SubscriptionRules};
 use meridian_model::topology::Topic;

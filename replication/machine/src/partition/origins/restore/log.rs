@@ -1,5 +1,6 @@
-//! Whether the rows of one foreign log account for it: every offset from its start here to its watermark, once, and
-//! in the segments that say so.
+//! Validates the rows of one origin log.
+//!
+//! They must account for every offset from its local start to its watermark exactly once, in the right segments.
 
 use meridian_geo_protocol::CoverageRow;
 use meridian_model::{Head, Offset, OffsetRange};
@@ -10,11 +11,11 @@ use super::super::{OriginBatch, OriginSkip};
 use crate::partition::subscription::Log;
 use crate::{CorruptState, Table};
 
-/// What a row of a batch or skip says.
+/// A batch row or a skip row.
 pub(super) struct FoundRow {
     range: OffsetRange,
     after: Head,
-    /// Where a batch is here. `None`: a skip.
+    /// The local offset of a batch, or `None` for a skip.
     here: Option<Offset>,
     verified: bool,
 }
@@ -29,12 +30,12 @@ impl FoundRow {
     }
 }
 
-/// What one segment, or the open one, is to have brought.
+/// What one closed or open segment must contain of the log.
 struct Expected {
     to: Offset,
     head: Head,
     kept: Kept,
-    /// The offsets here of the segment.
+    /// The local offsets of the segment.
     here: OffsetRange,
 }
 
@@ -48,7 +49,10 @@ pub(super) fn check_log(
     CorruptState::countable(Table::Origin, [row.watermark.0, row.unverified, row.residency_violations])?;
     let start = &origin.start;
     if start.unverified_to > start.offset || origin.closed_at > log.applied {
-        return Err(CorruptState::row(Table::Origin, "a place behind its end, or closed later than now"));
+        return Err(CorruptState::row(
+            Table::Origin,
+            "the unverified range or the closing index is out of bounds",
+        ));
     }
     rows.sort_unstable_by_key(|row| row.range.from);
     let (mut rows, mut at, mut head) = (rows.into_iter().peekable(), start.offset, start.head);
@@ -58,26 +62,29 @@ pub(super) fn check_log(
         let mut here = expected.here.from;
         while let Some(row) = rows.next_if(|row| row.range.to <= expected.to) {
             if row.range.from != at || row.range.is_empty() {
-                return Err(CorruptState::row(Table::OriginBatch, "a row is missing, or stands twice"));
+                return Err(CorruptState::row(Table::OriginBatch, "a row is missing or duplicated"));
             }
             brought.add(&row.counts());
             if let Some(offset) = row.here {
                 let end = Offset(offset.0.saturating_add(row.range.len()));
                 if offset < here || end > expected.here.to {
-                    return Err(CorruptState::row(Table::OriginBatch, "not where its segment is here"));
+                    return Err(CorruptState::row(
+                        Table::OriginBatch,
+                        "the batch lies outside its local segment",
+                    ));
                 }
                 here = end;
             }
             (at, head) = (row.range.to, row.after);
         }
         if (at, head, brought) != (expected.to, expected.head, expected.kept) {
-            return Err(CorruptState::row(Table::SegmentOrigin, "not the rows that were counted"));
+            return Err(CorruptState::row(Table::SegmentOrigin, "the rows do not match the stored count"));
         }
         kept.add(&brought);
     }
     match rows.next().is_none() && kept == origin.kept {
         true => Ok(()),
-        false => Err(CorruptState::row(Table::Origin, "not the rows that were counted")),
+        false => Err(CorruptState::row(Table::Origin, "the rows do not match the stored count")),
     }
 }
 
@@ -91,7 +98,7 @@ impl FoundRow {
     }
 }
 
-/// What each closed segment brought, and at last the open one.
+/// The expected contents of each closed segment, and finally of the open one.
 fn expected(
     origin: &Origin,
     row: &CoverageRow,
@@ -101,7 +108,7 @@ fn expected(
     let mut all = Vec::with_capacity(parts.len() + 1);
     for (index, part) in parts {
         let here = (log.segment)(index).filter(|_| !part.kept.is_empty());
-        let here = here.ok_or(CorruptState::row(Table::SegmentOrigin, "not of a closed segment"))?;
+        let here = here.ok_or(CorruptState::row(Table::SegmentOrigin, "the segment is not closed"))?;
         all.push(Expected { to: part.to, head: part.head, kept: part.kept, here });
     }
     let here = OffsetRange { from: log.open_from, to: log.end };

@@ -11,7 +11,7 @@ use super::operation::Sources;
 use super::{CELL, SMALL, operation, ship};
 use crate::command::{PartitionCommand, PartitionPolicy, append_batch_at};
 use crate::partition::{OriginBatch, OriginSkip, OriginView, PartitionMachine};
-use crate::{At, Command, Effect, IndexRow, Provenance, Row, Table};
+use crate::{Command, Effect, EntryId, IndexRow, Provenance, Row, Table};
 
 pub(super) const LOG: LogId = LogId::from_u128(0xfeed);
 const SEGMENT_ENTRIES: u64 = 6;
@@ -26,7 +26,7 @@ pub(super) struct Disk {
 
 impl Disk {
     /// Writes the effects of one entry, and refuses what no entry should do.
-    pub(super) fn write(&mut self, at: At, effects: &[Effect]) -> Result<(), String> {
+    pub(super) fn write(&mut self, at: EntryId, effects: &[Effect]) -> Result<(), String> {
         let mut touched = BTreeSet::new();
         for effect in effects {
             match effect {
@@ -145,7 +145,7 @@ impl Run {
         command: Option<PartitionCommand>,
         met: &mut Coverage,
     ) -> Result<(), String> {
-        let at = At { term: 1 + index / 50, index };
+        let at = EntryId { term: 1 + index / 50, index };
         let mut effects = Vec::new();
         match command {
             None => {

@@ -1,4 +1,4 @@
-//! What a run can meet.
+//! The conditions that random geo-replication runs must cover.
 
 use meridian_random::met;
 

@@ -1,4 +1,4 @@
-//! Stories of what a partition knows of other regions, and its check against a model that is plainly right.
+//! Tests of a partition's geo-replication state: scenarios, and a comparison with a simple model.
 
 mod check;
 mod coverage;

@@ -1,4 +1,4 @@
-//! The model: all that is in the log and of each foreign log, in lists, and the rules said plainly.
+//! A simple model that keeps the local log and each origin log in lists.
 
 mod frames;
 mod origins;

@@ -1,4 +1,4 @@
-//! The check is worth something: every fault planted in what a partition knows of other regions is seen.
+//! The model check detects every mutant of a partition's geo-replication state.
 
 use meridian_random::all_seen;
 

@@ -1,5 +1,6 @@
-//! What is shipped of what a run left: the own log, and each foreign one, through the shipper of `geo/protocol` to a
-//! region that judges by its own rules (GEO-1, GEO-3, GEO-5).
+//! Replicates the logs that a run left, and checks what the receiver accepts (GEO-1, GEO-3, GEO-5).
+//!
+//! The partition's own log and each origin log go through the sender of `geo/protocol`.
 
 use std::collections::VecDeque;
 
@@ -17,7 +18,7 @@ use crate::IndexRow;
 use crate::command::ingested;
 use crate::partition::{OriginView, OwnLog};
 use crate::shipping::{
-    Asked, OriginRow, OwnBatch, is_own, merge, origin_head, own_head, read_own, read_relayed,
+    OriginRow, OwnBatch, ShipRequest, is_own, merge, origin_head, own_head, read_own, read_relayed,
 };
 
 const SESSION: u64 = 100;
@@ -45,8 +46,8 @@ fn unstamped() -> Stamp {
     Stamp { regions: meridian_model::RegionSet::only([&region("h")]), ..Stamp::default() }
 }
 
-fn asked(from: Offset, session: u64) -> Asked {
-    Asked { session, from, expired_before: None }
+fn asked(from: Offset, session: u64) -> ShipRequest {
+    ShipRequest { session, from, expired_before: None }
 }
 
 fn read_own_log(run: &Run, own: &OwnLog, from: Offset, session: u64) -> Result<Reading, String> {

@@ -1,4 +1,4 @@
-//! The logs of other regions, as they truly are, and the frames that are made of them.
+//! The true contents of other regions' logs, and the frames built from them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Stories of other regions: one promise each, and the rows on disk.
+//! Geo-replication scenarios with one guarantee each, and the pinned rows.
 
 use meridian_geo_protocol::{Refused, RouteEpoch};
 use meridian_model::{LogId, Offset, Region, RegionSet, Stamp, UnixMs};
@@ -8,7 +8,7 @@ use super::dice::Dice;
 use super::source::{Source, built, region};
 use crate::command::{AppendItem, OriginCommand, PartitionCommand, PartitionPolicy};
 use crate::partition::{IngestOutcome, IngestRefusal, OriginRefusal, PartitionMachine, PartitionReply};
-use crate::{At, Command, CorruptState, Provenance, Row, Table};
+use crate::{Command, CorruptState, EntryId, Provenance, Row, Table};
 
 const NOW: UnixMs = UnixMs(1_000);
 const FOREIGN: LogId = LogId::from_u128(1);
@@ -34,7 +34,7 @@ impl Partition {
     }
 
     fn apply(&mut self, command: impl Into<PartitionCommand>) -> PartitionReply {
-        let at = At { term: 1, index: self.machine.last_applied().index + 1 };
+        let at = EntryId { term: 1, index: self.machine.last_applied().index + 1 };
         let (command, mut effects) = (command.into(), Vec::new());
         let entry = Command::Partition(command.clone()).encode();
         let reply = self.machine.apply(at, entry.len() as u64, &command, &mut effects);
@@ -281,7 +281,7 @@ fn rows_that_would_give_the_number_zero_are_refused() {
         let core = rows.iter_mut().find(|row| row.table == Table::Core).expect("a core row");
         assert_eq!(core.value[at..at + 8], 1u64.to_le_bytes());
         core.value[at] = 0;
-        let why = "a number that is never given";
+        let why = "a number that starts at 1 is 0";
         assert_eq!(PartitionMachine::restore(LOG, rows), Err(CorruptState::Row { table: Table::Core, why }));
     }
 }

@@ -1,4 +1,4 @@
-//! Shared subscriptions in three regions at once, against sets of messages that are plainly right (GEO-4).
+//! Replicated subscriptions in three regions, checked against simple sets of messages (GEO-4).
 
 mod region;
 mod stories;
@@ -31,8 +31,8 @@ fn run(tape: &[[u8; CELL]], met: &mut Coverage) -> Result<(), String> {
 }
 
 /// GEO-4: whatever is published, shipped, acked, told, lost, taken over and moved, in whatever order: no region knows a
-/// message as acked that no consumer acked in that epoch, the active one delivers everything else and nothing acked, and
-/// once all is told all regions know the same.
+/// message as acked that no consumer acked in that epoch, the active one delivers everything else and nothing acked,
+/// and once all is told all regions know the same.
 #[test]
 fn what_is_acked_in_one_region_is_acked_in_all_and_nothing_else_is() {
     until_met(tapes, OCCURRENCES_MIN, CASES_MAX, |tape, met: &mut Coverage| run(tape, met));

@@ -1,9 +1,9 @@
-//! One region's partition with what its effects leave on disk, and the work of a leader there.
+//! One region's partition, its stored rows, and the work of its leader.
 
 use std::collections::BTreeMap;
 
 use meridian_geo_protocol::frame::Shipped;
-use meridian_geo_protocol::{AckSet, Frame, Item, RouteEpoch, Skip, SkipReason, Told, Verified};
+use meridian_geo_protocol::{AckSet, AckUpdate, Frame, Item, RouteEpoch, Skip, SkipReason, Verified};
 use meridian_model::batch::Batch;
 use meridian_model::subscription::{Settlement, SubscriptionRules};
 use meridian_model::{
@@ -11,13 +11,13 @@ use meridian_model::{
     SubscriptionId, UnixMs,
 };
 
-use crate::acking::{self, Named};
+use crate::acking::{self, OriginRange};
 use crate::command::{
     AppendItem, OriginCommand, PartitionCommand, PartitionPolicy, RelocateItem, SettlePart, SharingCommand,
     StartAt, SubscriptionCommand,
 };
 use crate::partition::{OriginSkip, PartitionReply};
-use crate::{At, Command, Effect, IndexRow, PartitionMachine, Provenance, Row, Table};
+use crate::{Command, Effect, EntryId, IndexRow, PartitionMachine, Provenance, Row, Table};
 
 pub(super) const SUB: SubscriptionId = SubscriptionId(7);
 
@@ -62,7 +62,7 @@ impl Place {
         let read = Command::decode(entry.clone()).expect("what was written can be read");
         assert_eq!(read, Command::Partition(command.clone()), "as it was written");
         self.applied += 1;
-        let (at, mut effects) = (At { term: 1, index: self.applied }, Vec::new());
+        let (at, mut effects) = (EntryId { term: 1, index: self.applied }, Vec::new());
         let reply = self.machine.apply(at, entry.len() as u64, &command, &mut effects);
         for effect in effects {
             match effect {
@@ -122,7 +122,7 @@ impl Place {
         self.index.range(first..).map(|(base, row)| (*base, *row)).collect()
     }
 
-    pub(super) fn named(&self, within: OffsetRange) -> Vec<Named> {
+    pub(super) fn named(&self, within: OffsetRange) -> Vec<OriginRange> {
         let start = self.machine.start();
         let below = OffsetRange::new(within.from.min(start), within.to.min(start));
         let mut named = acking::named_further_up(&self.machine, below);
@@ -132,7 +132,7 @@ impl Place {
     }
 
     /// Every message that is here.
-    pub(super) fn all(&self) -> Vec<Named> {
+    pub(super) fn all(&self) -> Vec<OriginRange> {
         self.named(OffsetRange::new(Offset(0), self.machine.end()))
     }
 
@@ -245,7 +245,7 @@ impl Place {
         self.apply(SharingCommand::Acked { acks, of }.into())
     }
 
-    pub(super) fn hear(&mut self, told: Told) -> PartitionReply {
+    pub(super) fn hear(&mut self, told: AckUpdate) -> PartitionReply {
         self.apply(SharingCommand::JoinAcks { stamp: UnixMs(3), id: SUB, told }.into())
     }
 
@@ -271,18 +271,18 @@ impl Place {
     }
 
     /// Messages that consumers here would get, by their offsets here.
-    pub(super) fn deliverable(&self) -> Vec<Named> {
+    pub(super) fn deliverable(&self) -> Vec<OriginRange> {
         let (Some(state), Some(view)) = (self.machine.shared(SUB), self.machine.subscription(SUB)) else {
             return Vec::new();
         };
-        let one = |piece: Named| {
-            (0..piece.here.len()).map(move |n| Named {
+        let one = |piece: OriginRange| {
+            (0..piece.here.len()).map(move |n| OriginRange {
                 here: OffsetRange::one(piece.here.from.plus(n)),
                 log: piece.log,
                 first: piece.first.plus(n),
             })
         };
-        let waits = |message: &Named| {
+        let waits = |message: &OriginRange| {
             !view.is_settled(meridian_model::Place::main(message.here.from))
                 && acking::acked_here(state, &[*message]).is_empty()
         };

@@ -1,4 +1,4 @@
-//! Stories of one shared subscription in two regions.
+//! Scenarios of one replicated subscription in two regions.
 
 use meridian_model::{Offset, OffsetRange};
 
@@ -131,7 +131,7 @@ fn what_was_read_under_an_old_epoch_settles_nothing() {
 
 /// The hole is carried up the log in both regions, under the name that it has everywhere.
 #[test]
-fn a_hole_that_was_carried_up_the_log_is_acked_in_the_other_region_too() {
+fn ack_of_a_relocated_message_reaches_the_other_region() {
     let (mut a, mut b) = two();
     for offset in (0..8).filter(|offset| *offset != 1) {
         a.settle(one(offset), true);

@@ -1,8 +1,8 @@
-//! Three regions, what consumers did in them, and what must follow.
+//! Three regions, the actions of their consumers, and the expected results.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_geo_protocol::{AckEpoch, Told};
+use meridian_geo_protocol::{AckEpoch, AckUpdate};
 use meridian_model::{LogId, Offset, OffsetRange};
 use meridian_random::met;
 
@@ -160,7 +160,7 @@ impl World {
         let Some(state) = self.places[here].machine.shared(SUB) else { return };
         let Some(epoch) = state.epoch().cloned() else { return met.met(Met::ToldNothing) };
         let before = self.told.insert((here, there), state.acked().clone()).unwrap_or_default();
-        let told = Told { epoch, deleted: false, whole: false, acked: state.acked().without(&before) };
+        let told = AckUpdate { epoch, deleted: false, whole: false, acked: state.acked().without(&before) };
         if dice.one_in(4) {
             return;
         }
@@ -176,7 +176,7 @@ impl World {
         }
     }
 
-    fn heard(&mut self, there: usize, told: Told, met: &mut Coverage) {
+    fn heard(&mut self, there: usize, told: AckUpdate, met: &mut Coverage) {
         use crate::partition::JoinOutcome;
         let PartitionReply::AcksJoined(joined) = self.places[there].hear(told) else { return };
         met.met(match joined {
@@ -234,7 +234,8 @@ impl World {
         ensure(all, || format!("after a seek to {from} of {end}: {waiting:?}"))
     }
 
-    /// A region without consumers settles what is acked elsewhere. `late`: its leader looked before another epoch began.
+    /// A region without consumers settles what is acked elsewhere. `late`: its leader looked before another epoch
+    /// began.
     fn follow(&mut self, here: usize, late: bool, met: &mut Coverage) {
         let passive = self.places[here].machine.shared(SUB).is_some_and(|state| !state.is_active());
         let Some(epoch) = self.epoch(here).filter(|_| passive) else { return };

@@ -11,7 +11,7 @@ use super::{CELL, ROOMS, delayed_rows, operation};
 use crate::command::{PartitionCommand, PartitionPolicy};
 use crate::partition::PartitionMachine;
 use crate::partition::subscription::{DelayedBatch, SubscriptionView};
-use crate::{At, Command, Effect, Row, Table};
+use crate::{Command, Effect, EntryId, Row, Table};
 
 pub(super) const LOG: LogId = LogId::from_u128(0xfeed);
 const SEGMENT_ENTRIES: u64 = 5;
@@ -108,7 +108,7 @@ impl Run {
         command: Option<PartitionCommand>,
         met: &mut Coverage,
     ) -> Result<(), String> {
-        let at = At { term: 1 + index / 50, index };
+        let at = EntryId { term: 1 + index / 50, index };
         let mut effects = Vec::new();
         match command {
             None => {

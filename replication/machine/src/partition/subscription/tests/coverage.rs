@@ -1,4 +1,4 @@
-//! What a run of subscriptions can meet.
+//! The conditions that random subscription runs must cover.
 
 use meridian_random::met;
 

@@ -1,4 +1,4 @@
-//! The rows of delayed batches, which the machine only writes, account for what it counts.
+//! The write-only rows of delayed batches match the state machine's counts.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Stories of subscriptions, and their check against a model that is plainly right.
+//! Tests of subscriptions: scenarios, and a comparison with a simple model.
 
 mod check;
 mod coverage;

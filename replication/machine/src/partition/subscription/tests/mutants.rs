@@ -1,4 +1,4 @@
-//! The check is worth something: every fault planted in subscriptions is seen.
+//! The model check detects every mutant of subscriptions.
 
 use meridian_random::all_seen;
 

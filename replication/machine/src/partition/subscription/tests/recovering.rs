@@ -1,4 +1,4 @@
-//! What of a subscription goes on where a part of the past was given up.
+//! Dead letters after a partition starts a new log or a destination is replaced.
 
 use meridian_model::subscription::{DeadLetter, Settlement, SubscriptionRules};
 use meridian_model::{LogId, Offset};

@@ -1,4 +1,4 @@
-//! What outlives its segment, one promise a story.
+//! Scenarios of relocated messages, with one guarantee each.
 
 use meridian_model::subscription::{DelayedSettlement, Settlement, SubscriptionRules};
 use meridian_model::{Offset, OffsetRange, UnixMs};
@@ -7,7 +7,7 @@ use super::operation::built;
 use super::stories::{NOW, ORDERS, Partition};
 use crate::Table;
 use crate::command::{LiveDelayed, PartitionCommand, RelocateItem, StartAt, SubscriptionCommand};
-use crate::partition::{HeldBy, PartitionMachine, PartitionReply};
+use crate::partition::{HoldReason, PartitionMachine, PartitionReply};
 
 fn acks(ranges: &[(u64, u64)]) -> Settlement {
     let acked = ranges.iter().map(|(from, to)| OffsetRange::new(Offset(*from), Offset(*to))).collect();
@@ -37,14 +37,14 @@ fn with_one_hole() -> Partition {
 
 /// SUB-1.
 #[test]
-fn a_message_that_was_carried_up_the_log_outlives_its_segment() {
+fn relocated_message_outlives_its_segment() {
     let mut partition = with_one_hole();
     let held = |reply| match reply {
         PartitionReply::BacklogTrimmed { held: Some(held), .. } => held,
         other => panic!("{other:?}"),
     };
     let before = held(trim(&mut partition));
-    assert_eq!((before.offset, before.by), (Offset(3), HeldBy::Unsettled(ORDERS)));
+    assert_eq!((before.offset, before.by), (Offset(3), HoldReason::Unsettled(ORDERS)));
     let PartitionReply::Relocated { batches: 1, bytes } = carry(&mut partition, 2, 2, 0) else {
         panic!("it is in the log")
     };
@@ -70,7 +70,7 @@ fn a_message_that_was_carried_up_the_log_outlives_its_segment() {
 }
 
 #[test]
-fn the_row_of_a_carried_batch_is_as_written_down() {
+fn relocated_batch_row_is_pinned() {
     let mut partition = with_one_hole();
     carry(&mut partition, 2, 2, 0);
     let at = partition.machine.last_applied().index;
@@ -84,7 +84,7 @@ fn the_row_of_a_carried_batch_is_as_written_down() {
 }
 
 #[test]
-fn what_is_gone_or_was_never_there_is_not_carried() {
+fn trimmed_or_unknown_batches_are_not_relocated() {
     let mut partition = with_one_hole();
     partition.settle(acks(&[(3, 4)]));
     trim(&mut partition);

@@ -1,4 +1,4 @@
-//! One promise a story, with the bounds of production.
+//! Subscription scenarios with one guarantee each, under the production limits.
 
 use meridian_model::limits::{SETTLE_ITEMS_MAX, SETTLED_RANGES_MAX};
 use meridian_model::subscription::{
@@ -13,9 +13,9 @@ use crate::command::{
     AppendItem, LiveDelayed, PartitionCommand, PartitionPolicy, SettlePart, StartAt, SubscriptionCommand,
 };
 use crate::partition::{
-    HeldBy, PartitionMachine, PartitionReply, SettleOutcome, SubscriptionBound, SubscriptionRefusal,
+    HoldReason, PartitionMachine, PartitionReply, SettleOutcome, SubscriptionBound, SubscriptionRefusal,
 };
-use crate::{At, Command, CorruptState, Effect, Row, Table};
+use crate::{Command, CorruptState, Effect, EntryId, Row, Table};
 
 pub(super) const NOW: UnixMs = UnixMs(1_800_000_000_000);
 pub(super) const ORDERS: SubscriptionId = SubscriptionId(5);
@@ -50,7 +50,7 @@ impl Partition {
     }
 
     fn apply_unchecked(&mut self, command: impl Into<PartitionCommand>) -> PartitionReply {
-        let at = At { term: 1, index: self.machine.last_applied().index + 1 };
+        let at = EntryId { term: 1, index: self.machine.last_applied().index + 1 };
         let command = command.into();
         let entry = Command::Partition(command.clone()).encode();
         self.effects = Vec::new();
@@ -209,7 +209,7 @@ fn a_dead_letter_leaves_once_after_its_last_attempt_and_is_kept_until_it_arrived
         PartitionReply::BacklogTrimmed { held, .. } => held.map(|held| (held.offset, held.by)),
         other => panic!("{other:?}"),
     };
-    assert_eq!(held, Some((Offset(0), HeldBy::DeadLetter(ORDERS))));
+    assert_eq!(held, Some((Offset(0), HoldReason::DeadLetter(ORDERS))));
     let moved = |through_sequence| SubscriptionCommand::Moved {
         stamp: NOW,
         id: ORDERS,
@@ -250,7 +250,7 @@ fn delayed_messages_wait_on_disk_and_are_acked_only_when_they_are_due() {
 
 /// SUB-1: a bound that was read before a seek back would let live messages be trimmed.
 #[test]
-fn a_trim_does_not_believe_what_was_read_before_a_seek() {
+fn trim_ignores_a_delayed_scan_from_before_a_seek() {
     let mut partition = Partition::subscribed(SubscriptionRules::default());
     let due = NOW.plus_ms(5);
     (0..4).for_each(|_| partition.send(1, due.0));
@@ -270,9 +270,9 @@ fn a_trim_does_not_believe_what_was_read_before_a_seek() {
         PartitionReply::BacklogTrimmed { held: Some(held), .. } => (held.offset, held.by),
         other => panic!("{other:?}"),
     };
-    assert_eq!(held(partition.trim(Some(read), false)), (Offset(0), HeldBy::Delayed));
+    assert_eq!(held(partition.trim(Some(read), false)), (Offset(0), HoldReason::Delayed));
     let read = LiveDelayed { as_of: partition.machine.last_applied().index, from: Offset(2) };
-    assert_eq!(held(partition.trim(Some(read), false)), (Offset(2), HeldBy::Delayed));
+    assert_eq!(held(partition.trim(Some(read), false)), (Offset(2), HoldReason::Delayed));
     assert_eq!(partition.machine.start(), Offset(2));
 }
 

@@ -1,4 +1,4 @@
-//! What becomes of a frame.
+//! The model of ingesting a frame.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Which logs are let in, and by which way they come.
+//! The model of opening, rerouting and closing origin logs.
 
 use meridian_model::{LogId, Region};
 

@@ -1,4 +1,4 @@
-//! Which regions are meant, and the stamps that batches have of it.
+//! The model of region settings and stamps.
 
 use meridian_model::{Region, Stamp};
 

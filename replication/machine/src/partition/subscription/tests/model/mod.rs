@@ -1,4 +1,4 @@
-//! The model: every message in a list, what each subscription settled in plain sets, and the rules said plainly.
+//! A simple model that keeps every message in a list and each subscription's settled messages in sets.
 
 mod relocation;
 mod retention;

@@ -1,4 +1,4 @@
-//! What stands further up the log in the model, message by message, and who waits for it.
+//! The model of relocated messages and of the subscriptions that need them.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::super::coverage::{Coverage, Met};
 use super::Model;
 use super::retention::Drops;
 use crate::command::RelocateItem;
-use crate::partition::{HeldBy, PartitionReply, TrimHold};
+use crate::partition::{HoldReason, PartitionReply, TrimHold};
 
 /// For whom everything stays.
 pub(super) const NOBODY: Drops<'static> = Drops { all: false, fleeting: &[] };
@@ -31,15 +31,15 @@ impl Model {
     }
 
     /// Who waits for one of these messages.
-    pub(super) fn waited_for(&self, from: u64, to: u64, drops: Drops<'_>) -> Option<HeldBy> {
+    pub(super) fn waited_for(&self, from: u64, to: u64, drops: Drops<'_>) -> Option<HoldReason> {
         let durable = || self.durable(drops).filter(|_| !drops.all);
-        let mut named: BTreeMap<u64, HeldBy> = BTreeMap::new();
+        let mut named: BTreeMap<u64, HoldReason> = BTreeMap::new();
         for (_, sub) in durable() {
             let failed = sub.attempts.keys().filter(|at| at.0 > 0);
-            named.extend(failed.map(|at| (at.1, HeldBy::Delayed)));
+            named.extend(failed.map(|at| (at.1, HoldReason::Delayed)));
         }
         for (id, sub) in &self.subs {
-            named.extend(sub.letters().map(|(_, _, at)| (at.1, HeldBy::DeadLetter(SubscriptionId(*id)))));
+            named.extend(sub.letters().map(|(_, _, at)| (at.1, HoldReason::DeadLetter(SubscriptionId(*id)))));
         }
         if let Some((_, by)) = named.range(from..to).next() {
             return Some(*by);
@@ -48,9 +48,9 @@ impl Model {
             let delayed =
                 |offset: u64| self.due.get(&offset).is_some_and(|due| !sub.is_settled((*due, offset)));
             if (from..to).any(|offset| !sub.is_settled((0, offset))) {
-                return Some(HeldBy::Unsettled(SubscriptionId(id)));
+                return Some(HoldReason::Unsettled(SubscriptionId(id)));
             }
-            (from..to).any(delayed).then_some(HeldBy::Delayed)
+            (from..to).any(delayed).then_some(HoldReason::Delayed)
         })
     }
 

@@ -1,4 +1,4 @@
-//! What a trim takes in the model, what holds it back, and what becomes of the rest.
+//! The model of trims, their holds and dropped backlogs.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::super::coverage::{Coverage, Met};
 use super::sub::Sub;
 use super::{Closed, Model};
 use crate::command::LiveDelayed;
-use crate::partition::{DroppedBacklog, HeldBy, PartitionReply, TrimHold};
+use crate::partition::{DroppedBacklog, HoldReason, PartitionReply, TrimHold};
 
 /// For whom nothing stays.
 #[derive(Clone, Copy)]
@@ -79,10 +79,10 @@ impl Model {
             }
             met.met(match held.by {
                 _ if held.offset.0 < self.start || hold != Some(held) => Met::HeldByFurtherUp,
-                HeldBy::Unsettled(_) => Met::HeldByMainLane,
-                HeldBy::DeadLetter(_) => Met::HeldByDeadLetter,
-                HeldBy::Delayed if believed.is_some() => Met::HeldByDelayedRead,
-                HeldBy::Delayed => Met::HeldByDelayedSegment,
+                HoldReason::Unsettled(_) => Met::HeldByMainLane,
+                HoldReason::DeadLetter(_) => Met::HeldByDeadLetter,
+                HoldReason::Delayed if believed.is_some() => Met::HeldByDelayedRead,
+                HoldReason::Delayed => Met::HeldByDelayedSegment,
             });
         }
         let removed = self.take(&gone, believed, drops, met);
@@ -111,19 +111,19 @@ impl Model {
     fn hold(&self, believed: Option<LiveDelayed>, drops: Drops<'_>) -> Option<TrimHold> {
         let mut holds: Vec<TrimHold> = Vec::new();
         for (id, sub) in &self.subs {
-            let by = HeldBy::DeadLetter(SubscriptionId(*id));
+            let by = HoldReason::DeadLetter(SubscriptionId(*id));
             let letters = sub.letters().filter(|(_, _, at)| !self.is_further_up(at.1));
             holds.extend(letters.map(|(_, _, at)| TrimHold { offset: Offset(at.1), by }));
         }
         if !drops.all {
             for (id, sub) in self.durable(drops) {
-                let by = HeldBy::Unsettled(SubscriptionId(id));
+                let by = HoldReason::Unsettled(SubscriptionId(id));
                 let settled = |offset: &u64| sub.is_settled((0, *offset)) || self.is_further_up(*offset);
                 let first = (sub.floor.max(self.start)..).find(|offset| !settled(offset));
                 holds.push(TrimHold { offset: Offset(first.expect("the end at last")), by });
             }
             let delayed = self.durable(drops).next().and_then(|_| self.delayed_hold(believed, drops));
-            holds.extend(delayed.map(|offset| TrimHold { offset: Offset(offset), by: HeldBy::Delayed }));
+            holds.extend(delayed.map(|offset| TrimHold { offset: Offset(offset), by: HoldReason::Delayed }));
         }
         let lowest = holds.iter().map(|hold| hold.offset).min()?;
         holds.into_iter().find(|hold| hold.offset == lowest)

@@ -8,7 +8,7 @@ use meridian_random::Counts;
 
 use super::super::coverage::{Coverage, Met};
 use super::FurtherUp;
-use super::sub::{At, Sub};
+use super::sub::{EntryId, Sub};
 use crate::command::SettlePart;
 use crate::partition::{Bounds, SubscriptionBound, SubscriptionRefusal};
 
@@ -220,7 +220,7 @@ impl Sub {
         new
     }
 
-    fn ack_delayed(&mut self, at: At, log: &Log<'_>, met: &mut Coverage) -> bool {
+    fn ack_delayed(&mut self, at: EntryId, log: &Log<'_>, met: &mut Coverage) -> bool {
         if at < self.delayed_floor {
             met.met(Met::SettlesDelayedBelowFloor);
         }
@@ -233,7 +233,7 @@ impl Sub {
         new
     }
 
-    fn raise_floor(&mut self, floor: At, log: &Log<'_>, met: &mut Coverage) {
+    fn raise_floor(&mut self, floor: EntryId, log: &Log<'_>, met: &mut Coverage) {
         if floor <= self.delayed_floor {
             return;
         }
@@ -275,12 +275,12 @@ fn offsets(range: OffsetRange) -> std::ops::Range<u64> {
     range.from.0..range.to.0
 }
 
-fn nacked(s: &Settlement) -> impl Iterator<Item = (At, u64)> {
+fn nacked(s: &Settlement) -> impl Iterator<Item = (EntryId, u64)> {
     let main = s.nacked.iter().map(|n| ((0, n.offset.0), n.not_before.0));
     main.chain(s.delayed.nacked.iter().map(|(due, n)| ((due.0, n.offset.0), n.not_before.0)))
 }
 
-fn dead(s: &Settlement) -> impl Iterator<Item = (At, LogId)> {
+fn dead(s: &Settlement) -> impl Iterator<Item = (EntryId, LogId)> {
     let main = s.dead.iter().map(|l| ((0, l.offset.0), l.destination));
     main.chain(s.delayed.dead.iter().map(|(due, l)| ((due.0, l.offset.0), l.destination)))
 }

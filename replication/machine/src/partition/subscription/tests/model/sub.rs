@@ -9,7 +9,7 @@ use super::super::coverage::{Coverage, Met};
 use crate::partition::SubscriptionRefusal;
 
 /// A time, zero in the main lane, and an offset.
-pub(in super::super) type At = (u64, u64);
+pub(in super::super) type EntryId = (u64, u64);
 
 /// Where a subscription begins or goes on.
 pub(super) struct Start {
@@ -18,7 +18,7 @@ pub(super) struct Start {
     pub(super) rank: u64,
     /// As it is.
     pub(super) true_rank: u64,
-    pub(super) floor: At,
+    pub(super) floor: EntryId,
 }
 
 #[derive(Clone, Debug)]
@@ -37,17 +37,17 @@ pub(in super::super) struct Sub {
     pub(in super::super) passed_truly: u64,
     pub(in super::super) from: u64,
     pub(in super::super) before: u64,
-    pub(in super::super) delayed_floor: At,
+    pub(in super::super) delayed_floor: EntryId,
     /// Delayed messages that were named as settled, from the floor on.
-    pub(in super::super) delayed: BTreeSet<At>,
+    pub(in super::super) delayed: BTreeSet<EntryId>,
     /// How many were named, since it began here.
     pub(in super::super) named: u64,
     /// Whether all of these exist, and what was said to be settled before the floor was.
     pub(in super::super) honest: bool,
     pub(in super::super) is_exact: bool,
-    pub(in super::super) attempts: BTreeMap<At, (u32, u64)>,
+    pub(in super::super) attempts: BTreeMap<EntryId, (u32, u64)>,
     /// Every dead letter ever sent to a destination, and how many of them arrived.
-    pub(in super::super) sent: BTreeMap<LogId, (Vec<At>, u64)>,
+    pub(in super::super) sent: BTreeMap<LogId, (Vec<EntryId>, u64)>,
     pub(in super::super) expired: u64,
     pub(in super::super) dropped: Option<(u64, u64)>,
     pub(in super::super) dropped_messages: u64,
@@ -138,7 +138,7 @@ impl Sub {
         Ok(())
     }
 
-    pub(in super::super) fn is_settled(&self, (due, offset): At) -> bool {
+    pub(in super::super) fn is_settled(&self, (due, offset): EntryId) -> bool {
         match due {
             0 => offset < self.floor || self.main.contains(&offset),
             _ => {
@@ -163,7 +163,7 @@ impl Sub {
     }
 
     /// Settles one delayed message. Whether it was not.
-    pub(super) fn settle_delayed(&mut self, at: At) -> bool {
+    pub(super) fn settle_delayed(&mut self, at: EntryId) -> bool {
         if self.is_settled(at) {
             return false;
         }
@@ -204,7 +204,7 @@ impl Sub {
     }
 
     /// Dead letters that have not arrived: where each goes, its sequence, and its place.
-    pub(in super::super) fn letters(&self) -> impl Iterator<Item = (LogId, u64, At)> {
+    pub(in super::super) fn letters(&self) -> impl Iterator<Item = (LogId, u64, EntryId)> {
         self.sent.iter().flat_map(|(to, (sent, arrived))| {
             let left = sent.iter().zip(0..).skip(*arrived as usize);
             left.map(move |(at, sequence)| (*to, sequence, *at))
@@ -229,7 +229,7 @@ impl Sub {
     }
 }
 
-fn ranges(settled: impl Iterator<Item = At>) -> Vec<(u64, u64, u64)> {
+fn ranges(settled: impl Iterator<Item = EntryId>) -> Vec<(u64, u64, u64)> {
     let mut ranges: Vec<(u64, u64, u64)> = Vec::new();
     for (due, offset) in settled {
         match ranges.last_mut() {

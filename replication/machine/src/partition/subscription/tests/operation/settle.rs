@@ -1,4 +1,4 @@
-//! Settlements: mostly what a dispatcher that reads well would say, and now and then what none should.
+//! Generates settlements: mostly those of a correct dispatcher, and sometimes invalid ones.
 
 use meridian_model::subscription::{DeadLetter, DelayedRange, Nack, Settlement};
 use meridian_model::{Offset, OffsetRange, OffsetRanges, Place, UnixMs};

@@ -1,0 +1,217 @@
+//! Runs geo-replication on a node, by connecting the links to gRPC, the control group and the partitions.
+
+mod audit;
+mod directory;
+mod homes;
+mod ingress;
+mod last_contact;
+mod led_partitions;
+mod peer_service;
+mod progress;
+mod service;
+#[cfg(test)]
+mod tests;
+mod transport;
+mod tunnel;
+mod wire;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use meridian_api::{Audit, Origins};
+use meridian_cluster::routing::Routing;
+use meridian_geo_link::{LinkReceiver, LinkSenders, PublishStats, ReceiverConfig, SenderContext};
+use meridian_model::Clock;
+use meridian_model::limits::RPC_BYTES_MAX;
+use meridian_net::listen::Bound;
+use meridian_net::servers::{self, Lifecycle};
+use meridian_net::tls::Tls;
+use meridian_proto::geo::audit_service_server::AuditServiceServer;
+use meridian_proto::geo::geo_service_server::GeoServiceServer;
+use meridian_proto::internal::audit_peer_service_server::AuditPeerServiceServer;
+use meridian_proto::internal::geo_peer_service_server::GeoPeerServiceServer;
+use meridian_raft::transport::{Dial, Links};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+pub use audit::{AuditPeer, Auditor};
+use audit::{RegionAuditService, ReplicaAudit};
+use homes::Homes;
+use ingress::RegionIngress;
+pub use ingress::ReplicatedSubscriptions;
+use led_partitions::LedPartitions;
+pub use peer_service::GeoPeer;
+pub use progress::ReplicationProgress;
+use service::LinkService;
+use transport::GrpcTransport;
+use tunnel::Tunnels;
+pub use wire::{covered, covered_from};
+
+/// The dependencies of the replicator.
+pub struct ReplicatorParts {
+    /// Locates partitions and their leaders.
+    pub routing: Arc<Routing>,
+    /// Reads and appends the logs that originate in other regions.
+    pub origins: Arc<dyn Origins>,
+    /// Reads hash chain heads and scrubs logs on this node.
+    pub audit: Arc<dyn Audit>,
+    /// The replicated subscriptions of this node.
+    pub shared: Arc<dyn ReplicatedSubscriptions>,
+    /// Connections to the other nodes of this region.
+    pub links: Arc<Links>,
+    /// Opens plaintext connections to other regions.
+    pub dial: Arc<dyn Dial>,
+    /// Statistics of local publishes, to which the sending of a backlog yields.
+    pub publishing: Arc<PublishStats>,
+    /// The wall clock.
+    pub clock: Arc<dyn Clock>,
+    /// The node's TLS state. `None`: links use plaintext.
+    pub tls: Option<Arc<Tls>>,
+    /// The limits of the geo listener.
+    pub limits: meridian_config::LimitsConfig,
+    /// The data directory, if there is one.
+    pub folder: Option<PathBuf>,
+    /// The geo listener. Without one this node accepts no links, but still sends to other regions.
+    pub listener: Option<Bound>,
+    /// The random seed for jitter.
+    pub seed: u64,
+    /// Publishes the running links to the admin API, metrics and retention.
+    pub told: watch::Sender<Option<ActiveLinks>>,
+}
+
+/// The services and tasks of a started replicator.
+pub struct Replicator {
+    /// Receives replicated data that other nodes forward. Served on the raft listener.
+    pub brings: GeoPeerServiceServer<GeoPeer>,
+    /// Handles audit requests from other nodes. Served on the raft listener.
+    pub audits: AuditPeerServiceServer<AuditPeer>,
+    /// Runs audits for the admin API.
+    pub auditor: Auditor,
+    /// The background tasks.
+    pub tasks: Vec<JoinHandle<()>>,
+}
+
+/// The running links of a node, for the admin API and metrics.
+#[derive(Clone)]
+pub struct ActiveLinks {
+    /// The senders, which replicate to other regions.
+    pub exits: Arc<LinkSenders>,
+    /// The receiver, which ingests from other regions.
+    pub entry: Arc<LinkReceiver>,
+}
+
+/// Starts the replicator. Links become active once the control group has named this cluster's region.
+pub fn start(parts: ReplicatorParts, life: &Lifecycle) -> Replicator {
+    let routing = Arc::clone(&parts.routing);
+    let (own, clocks) = (routing.own, Arc::clone(&routing.clocks));
+    let pointers = Arc::clone(&routing);
+    let hint: tunnel::LeaderHint = Arc::new(move |group, node, leader| match leader {
+        Some(leader) => pointers.told(group, leader),
+        None => pointers.failed(group, node),
+    });
+    let tunnels = Tunnels::new(own, Arc::clone(&parts.links), hint);
+    let origins = Arc::clone(&parts.origins);
+    let homes = Homes::new(Arc::clone(&routing.control));
+    let shared = Arc::clone(&parts.shared);
+    let ingress = Arc::new(RegionIngress { routing, origins, clocks, tunnels, homes, shared });
+    let brings = GeoPeer { ingest: Arc::clone(&ingress) as _ };
+    let brings = GeoPeerServiceServer::new(brings)
+        .max_decoding_message_size(RPC_BYTES_MAX)
+        .max_encoding_message_size(RPC_BYTES_MAX);
+    let control = Arc::clone(&parts.routing.control);
+    let (named, directory) = watch::channel(None);
+    let replicas = Arc::new(ReplicaAudit {
+        routing: Arc::clone(&parts.routing),
+        links: Arc::clone(&parts.links),
+        origins: Arc::clone(&parts.origins),
+        audit: Arc::clone(&parts.audit),
+    });
+    let transport = Arc::new(GrpcTransport { dial: Arc::clone(&parts.dial), tls: parts.tls.clone() });
+    let auditor = Auditor { replicas: Arc::clone(&replicas), directory: directory.clone(), transport };
+    let audits = AuditPeerServiceServer::new(AuditPeer(replicas));
+    let tasks = vec![
+        life.supervisor.spawn("geo directory", directory::track(control, named)),
+        life.supervisor.spawn("geo replication", run(parts, ingress, auditor.clone(), life.clone())),
+    ];
+    Replicator { brings, audits, auditor, tasks }
+}
+
+/// Waits until the cluster has a region, then runs the senders and the geo listener.
+async fn run(parts: ReplicatorParts, ingress: Arc<RegionIngress>, auditor: Auditor, life: Lifecycle) {
+    let Auditor { replicas, directory: mut named, transport } = auditor;
+    let Ok(first) = named.wait_for(Option::is_some).await.map(|named| named.clone()) else { return };
+    let Some(first) = first else { return };
+    let (directory_sender, directory) = watch::channel(first);
+    let (registry, control) = (Arc::clone(&parts.routing.registry), Arc::clone(&parts.routing.control));
+    let (led, led_sender) = LedPartitions::new(Arc::clone(&registry));
+    let senders = LinkSenders::new(SenderContext {
+        directory: directory.clone(),
+        led: Arc::new(led),
+        origins: parts.origins,
+        shared: parts.shared,
+        log: Arc::clone(&registry) as _,
+        transport,
+        metadata: Arc::new(Homes::new(Arc::clone(&control))),
+        publishing: parts.publishing,
+        clock: Arc::clone(&parts.clock),
+        seed: parts.seed,
+    });
+    let receiver = LinkReceiver::new(ReceiverConfig::default(), directory, ingress);
+    receiver.remember(
+        parts
+            .folder
+            .as_deref()
+            .map(|folder| last_contact::load(folder, parts.clock.now()))
+            .unwrap_or_default(),
+    );
+    let save_last_contact = last_contact::save_periodically(Arc::clone(&receiver), parts.folder, parts.clock);
+    parts.told.send_replace(Some(ActiveLinks { exits: Arc::clone(&senders), entry: Arc::clone(&receiver) }));
+    let _published = ActiveLinksGuard(parts.told);
+    // The server stops with this task. If it ends earlier, it reports a node failure through `life`.
+    let _server = parts.listener.map(|bound| {
+        let audits =
+            AuditServiceServer::new(RegionAuditService { receiver: Arc::clone(&receiver), replicas });
+        let service =
+            GeoServiceServer::new(LinkService { receiver }).max_decoding_message_size(RPC_BYTES_MAX);
+        let router = servers::for_regions(&parts.limits).add_service(service).add_service(audits);
+        AbortOnDrop(servers::run(
+            servers::geo_acceptor(&parts.limits, parts.tls.as_ref()),
+            router,
+            bound,
+            &life,
+        ))
+    });
+    let follow = async {
+        while named.changed().await.is_ok() {
+            // A cluster never loses its region.
+            if let Some(regions) = named.borrow_and_update().clone() {
+                directory_sender.send_replace(regions);
+            }
+        }
+    };
+    tokio::select! {
+        () = follow => {}
+        () = senders.run() => {}
+        () = led_partitions::track(registry, control, led_sender) => {}
+        () = save_last_contact => {}
+    }
+}
+
+/// Withdraws the published links when dropped. The links refer back to the receivers of the channel, so leaving them
+/// published would form a reference cycle that keeps the database open.
+struct ActiveLinksGuard(watch::Sender<Option<ActiveLinks>>);
+
+impl Drop for ActiveLinksGuard {
+    fn drop(&mut self) {
+        self.0.send_replace(None);
+    }
+}
+
+/// Aborts a server's task when dropped.
+struct AbortOnDrop(JoinHandle<()>);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

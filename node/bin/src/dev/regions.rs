@@ -1,0 +1,71 @@
+//! `meridian dev --regions`: links the regions in a full mesh and replicates the default namespace to all of them.
+
+use std::time::Duration;
+
+use meridian_sdk::admin::{LinkToken, NewLink};
+use meridian_sdk::{Client, ClientConfig, Error, Region};
+
+use super::{DevArgs, Kind, count};
+
+const NAMES: [&str; 3] = ["eu", "us", "ap"];
+/// The token of every link. It need not be secret, because all listeners are on loopback.
+const TOKEN: &str = "playground";
+/// Interval for polling until a region has registered its name.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The name of the region with this index, from 0 to 2.
+pub(super) fn name(region: u16) -> Region {
+    let name = NAMES.get(usize::from(region)).and_then(|name| Region::parse(name));
+    name.unwrap_or_else(|| unreachable!("there are as many names as regions"))
+}
+
+impl DevArgs {
+    fn client(&self, region: u16) -> Result<Client, Error> {
+        let addresses = (1..=self.nodes).map(|node| self.address(region, node, Kind::Client));
+        Client::new(ClientConfig::new(addresses))
+    }
+
+    /// Adds the links that do not exist from an earlier run, and sets the regions of the default namespace.
+    pub(super) async fn link(&self) -> Result<(), Error> {
+        let all: Vec<Region> = (0..self.regions).map(name).collect();
+        for from in 0..self.regions {
+            let client = self.client(from)?;
+            let admin = client.admin();
+            while admin.list_links().await?.here.is_none() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            for to in (0..self.regions).filter(|to| *to != from) {
+                let endpoints = (1..=self.nodes).map(|node| self.address(to, node, Kind::Geo));
+                let link = NewLink {
+                    token: Some(LinkToken::new(TOKEN)),
+                    accepted_tokens: vec![LinkToken::new(TOKEN)],
+                    ..NewLink::new(name(to), endpoints.collect())
+                };
+                match admin.add_link(link).await {
+                    Err(error) if error.reason() == "ALREADY_EXISTS" => {}
+                    linked => drop(linked?),
+                }
+            }
+        }
+        // Set it in the first region only; the setting replicates to the others.
+        self.client(0)?.admin().set_namespace_regions("default", "default", &all, None, None).await.map(drop)
+    }
+
+    /// Prints the addresses and example commands for several regions.
+    pub(super) fn print_regions_banner(&self) {
+        let (regions, nodes) = (self.regions, count(self.nodes));
+        println!("{regions} regions of {nodes} each are running; their data is in {}.", self.data.display());
+        println!();
+        for region in 0..regions {
+            println!("  {}           {}", name(region), self.address(region, 1, Kind::Client));
+        }
+        println!();
+        println!("Try in another terminal (topics created in the first region appear in all regions):");
+        let (here, there) = (self.address(0, 1, Kind::Client), self.address(1, 1, Kind::Client));
+        println!("  meridian --server {here} topic create hello");
+        println!("  echo 'hello, world' | meridian --server {here} publish hello");
+        println!("  meridian --server {there} read hello");
+        println!("  meridian --server {here} geo status");
+        println!();
+    }
+}

@@ -1,0 +1,26 @@
+//! Tests of the `meridian` binary as real processes, through its command line and its listeners.
+
+mod admin_listener;
+mod attacks;
+mod bench;
+mod callers;
+mod cluster;
+mod delayed;
+mod descriptors;
+mod dev;
+mod geo_listener;
+mod golden;
+mod observability;
+mod process;
+mod regions;
+mod rollback;
+mod serve;
+mod stalled_consumers;
+mod stalled_readers;
+mod subscriptions;
+mod test_ca;
+mod tls;
+mod upgrade;
+mod victim;
+mod wire;
+mod wrong_cluster;

@@ -1,0 +1,91 @@
+//! Limits the memory held by responses that this node's readers and consumers have not taken yet.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{Stream, StreamExt, stream};
+use meridian_proto::v1::{ErrorReason, Failure, ReadResponse};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::Status;
+
+/// How long a reader waits for others to release budget.
+const ROOM_MAX: Duration = Duration::from_secs(5);
+
+/// A page is in memory twice: as read, and encoded for sending.
+const COPIES: usize = 2;
+
+/// The memory budget shared by all readers and consumers of a node.
+#[derive(Clone)]
+pub struct ReadBudget {
+    room: Arc<Semaphore>,
+    bytes_max: usize,
+}
+
+impl ReadBudget {
+    /// Creates a budget of `bytes_max` bytes.
+    pub fn new(bytes_max: usize) -> Self {
+        Self { room: Arc::new(Semaphore::new(bytes_max)), bytes_max }
+    }
+
+    /// Reserves memory for a page of up to `bytes` bytes. The caller should release any surplus. Fails with `THROTTLED`
+    /// if the budget stays exhausted.
+    pub async fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
+        let needed = counted((COPIES * bytes).min(self.bytes_max));
+        if let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(needed) {
+            return Ok(room);
+        }
+        let room = Arc::clone(&self.room).acquire_many_owned(needed);
+        match tokio::time::timeout(ROOM_MAX, room).await {
+            Ok(Ok(room)) => Ok(room),
+            _ => Err(full()),
+        }
+    }
+
+    /// Charges the budget for pages that another node reads on behalf of a client of this node.
+    pub fn passed_on(
+        self,
+        pages: impl Stream<Item = Result<ReadResponse, Status>> + Send + 'static,
+    ) -> impl Stream<Item = Result<ReadResponse, Status>> + Send + 'static {
+        let begun = (self, Box::pin(pages), None::<OwnedSemaphorePermit>, false);
+        stream::unfold(begun, |(budget, mut pages, held, over)| async move {
+            // The client has taken the previous page.
+            drop(held);
+            if over {
+                return None;
+            }
+            let mut page = pages.next().await?;
+            let mut held = None;
+            if let Ok(read) = &page {
+                match budget.room(bytes_of(read)).await {
+                    Ok(room) => held = Some(room),
+                    Err(failure) => page = Err(failure.into()),
+                }
+            }
+            let over = page.is_err();
+            Some((page, (budget, pages, held, over)))
+        })
+    }
+}
+
+fn counted(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX)
+}
+
+fn full() -> Failure {
+    Failure::new(
+        ErrorReason::Throttled,
+        "this node's read budget (limits.reading_bytes) is exhausted; try again",
+    )
+}
+
+/// Returns the budget that a finished page needs.
+pub(super) fn needed(page: &ReadResponse) -> usize {
+    COPIES * bytes_of(page)
+}
+
+/// Returns the bytes of a page's batches and message bodies.
+fn bytes_of(page: &ReadResponse) -> usize {
+    let batches: usize = page.batches.iter().map(|stored| stored.batch.len()).sum();
+    let messages: usize = page.messages.iter().map(|message| message.body.len()).sum();
+    batches + messages
+}
