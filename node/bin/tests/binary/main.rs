@@ -12,6 +12,7 @@ mod geo_listener;
 mod golden;
 mod observability;
 mod process;
+mod quick_start;
 mod regions;
 mod rollback;
 mod serve;
