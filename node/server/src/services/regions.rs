@@ -105,10 +105,10 @@ impl RegionsService for RegionsHandler {
         let request = request.into_inner();
         let topic = topic_name(&request.topic)?;
         let partitions = match request.partition {
-            Some(partition) => partition..partition + 1,
-            None => 0..self.partitions(&topic).await?,
+            Some(partition) => vec![partition],
+            None => (0..self.partitions(&topic).await?).collect(),
         };
-        let marks = partitions.map(async |partition| {
+        let marks = partitions.into_iter().map(async |partition| {
             let here = |group| self.partition_token(partition, group);
             let there = async |mut client: RegionsServiceClient<PeerChannel>| {
                 let request = GetCausalTokenRequest { partition: Some(partition), ..request.clone() };

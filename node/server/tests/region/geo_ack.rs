@@ -36,3 +36,16 @@ async fn joining_region_confirms_retained_messages_unless_its_link_skipped_them(
     let refusal = one.as_ref().err().and_then(meridian_sdk::Error::refusal);
     assert_eq!(refusal, Some(Reason::InvalidArgument), "{one:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn causal_token_of_the_highest_partition_number_is_not_found() {
+    use meridian_proto::v1::GetCausalTokenRequest;
+    use meridian_proto::v1::regions_service_client::RegionsServiceClient;
+
+    let region = crate::cluster::Region::start().await;
+    region.topic("small").await;
+    let mut regions = RegionsServiceClient::new(crate::producer::channel(&region.address(1)));
+    let request = GetCausalTokenRequest { topic: "small".into(), partition: Some(u32::MAX) };
+    let refused = regions.get_causal_token(request).await.expect_err("the topic has no such partition");
+    assert_eq!(refused.code(), tonic::Code::NotFound, "{refused:?}");
+}
