@@ -64,6 +64,8 @@ pub fn default_endpoint(address: &str) -> Result<Endpoint, ConnectError> {
         .tcp_keepalive(Some(KEEPALIVE))
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE)
+        // hyper takes a connection with one stream for idle once its channel is dropped, and the pool does drop channels.
+        .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES_MAX))

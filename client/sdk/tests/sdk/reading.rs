@@ -212,3 +212,39 @@ async fn causal_reader_avoids_lagging_replicas() {
         assert_eq!(cluster.with(|state| std::mem::take(&mut state.reads)), [read]);
     }
 }
+
+/// The pool replaces a channel when two partitions connect at once, while the first one's stream goes on.
+#[tokio::test]
+async fn stream_of_a_dropped_channel_fails_when_the_node_goes_silent() {
+    use meridian_proto::v1::read_service_client::ReadServiceClient;
+    use meridian_proto::v1::{ReadRequest, read_request};
+    use tokio::net::{TcpListener, TcpStream};
+
+    let cluster = filled(1, 1).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
+    let address = listener.local_addr().expect("is bound").to_string();
+    let mut upstream = TcpStream::connect(&cluster.addresses[0]).await.expect("connects");
+    let (silence, silenced) = tokio::sync::oneshot::channel::<()>();
+    let proxy = tokio::spawn(async move {
+        let (mut downstream, _) = listener.accept().await.expect("accepts");
+        tokio::select! {
+            _ = tokio::io::copy_bidirectional(&mut downstream, &mut upstream) => {}
+            _ = silenced => {}
+        }
+        (downstream, upstream)
+    });
+
+    let channel = meridian_sdk::default_endpoint(&address).expect("valid").connect().await.expect("connects");
+    let start = Some(read_request::Start::Earliest(true));
+    let request = ReadRequest { topic: "t".into(), follow: true, start, ..Default::default() };
+    let mut stream = ReadServiceClient::new(channel).read(request).await.expect("opens").into_inner();
+    stream.message().await.expect("is answered").expect("has the message");
+    drop(silence);
+    let _open_sockets = proxy.await.expect("the proxy ends");
+
+    tokio::time::pause();
+    let ended = async { while stream.message().await.is_ok_and(|message| message.is_some()) {} };
+    tokio::time::timeout(std::time::Duration::from_secs(60), ended)
+        .await
+        .expect("the keepalive ends the stream");
+}
