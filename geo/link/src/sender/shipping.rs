@@ -71,10 +71,8 @@ impl Outbound {
             }
         };
         if let Some(watermark) = lane.ahead.take().filter(|watermark| *watermark > end) {
-            lane.diverged = true;
             let why = format!("the destination's watermark {watermark} is beyond the local log's end {end}");
-            lane.stall = Some((StallReason::NoProgress, why));
-            return self.notify_watchdog(now_ms, LinkEvent::Diverged);
+            return self.diverged(now_ms, number, why);
         }
         lane.end = end;
         let config = ShipperConfig {
@@ -245,16 +243,22 @@ impl Outbound {
         }
     }
 
+    /// Stops the whole link on this node, until an operator resumes it.
+    fn diverged(&mut self, now_ms: u64, number: u32, why: String) {
+        let Some(lane) = self.lanes.get_mut(&number) else { return };
+        let (region, partition, log) = (&self.link.region, &lane.selected.place, lane.selected.log);
+        tracing::error!(%region, %partition, ?log, "the regions have diverged and this node stops replicating: {why}");
+        lane.diverged = true;
+        lane.stall = Some((StallReason::NoProgress, why));
+        self.notify_watchdog(now_ms, LinkEvent::Diverged);
+    }
+
     fn stopped(&mut self, now_ms: u64, number: u32, why: Stopped) {
         let Some(lane) = self.lanes.get_mut(&number) else { return };
         let detail = why.to_string();
         lane.stopped = true;
         let reason = match why {
-            Stopped::Diverged(_) => {
-                lane.diverged = true;
-                lane.stall = Some((StallReason::NoProgress, detail));
-                return self.notify_watchdog(now_ms, LinkEvent::Diverged);
-            }
+            Stopped::Diverged(_) => return self.diverged(now_ms, number, detail),
             // An earlier leader may have sent entries that this one has not yet seen committed, so ask a quorum.
             Stopped::Ahead { watermark, .. } => {
                 (lane.shipper, lane.stopped, lane.ahead) = (None, false, Some(watermark));

@@ -383,6 +383,13 @@ fn confirm(
             return Ok((context.origins.origin(group, selected.log)?.coverage.watermark, Offset(0)));
         }
         let end = context.led.confirm(group).await?;
+        // A recovered partition can be selected before it applies the entry that seals its log. The destination may
+        // have more of a sealed log, which for an unsealed one would be divergence.
+        let current =
+            context.log.bounds(group).map_err(|error| OriginsError::Unavailable(error.to_string()))?;
+        if selected.sealed_at.is_none() && current.log != selected.log {
+            return Err(OriginsError::Unavailable("the partition has just started a new log".into()));
+        }
         let end = selected.sealed_at.unwrap_or(end);
         let begin = match from {
             ShipFrom::Retained => Ok(Offset(0)),

@@ -155,6 +155,22 @@ async fn lagging_leader_is_not_mistaken_for_divergence() {
     assert!(states.into_iter().all(|state| state == LinkState::Shipping));
 }
 
+/// After `unsafe-recover` the destination has more of the old log than the recovered partition.
+#[tokio::test(start_paused = true)]
+async fn recovered_leader_that_still_lists_its_old_log_does_not_diverge() {
+    let mut world = two();
+    publish(&mut world, 5).await;
+    until("it is there", || covered(&world) == 5).await;
+    let (everywhere, a) = (world.everywhere(), world.at("a"));
+    let old = a.shared.log.bounds(a.group(&place(0))).expect("it is here").log;
+    a.create(&place(0), &everywhere);
+    a.list_log(old);
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_ne!(a.status(0, "b").state, LinkState::Diverged);
+    a.lead(&place(0), Some(0));
+    until("the link ships", || world.regions["a"].status(0, "b").state == LinkState::Shipping).await;
+}
+
 /// The cap is per region, so each node's share grows when fewer nodes send, without a change to the link.
 #[tokio::test(start_paused = true)]
 async fn cap_is_redistributed_when_fewer_nodes_send() {

@@ -243,6 +243,12 @@ impl TestRegion {
         self.publish_leaders();
     }
 
+    /// Makes the first node list its partitions under `log`, as a leader does that has not applied its new log id yet.
+    pub(crate) fn list_log(&self, log: meridian_model::LogId) {
+        let relist = |led: &LedPartition| LedPartition { log, ..led.clone() };
+        self.nodes[0].led.send_modify(|led| *led = Arc::new(led.iter().map(relist).collect()));
+    }
+
     fn publish_leaders(&self) {
         let places = self.shared.places.lock().clone();
         for (number, node) in self.nodes.iter().enumerate() {
