@@ -357,8 +357,8 @@ impl GroupView {
         ReadError::Disk(format!("{}: {why}", self.group))
     }
 
-    /// Index rows in order, beginning with the batch that holds `from`. Returns at least that row, unless `from` is
-    /// the end of the log.
+    /// Index rows in order, from the batch that holds `from` up to `end` (exclusive). Returns at least that first row,
+    /// unless `from` is the end of the log.
     pub async fn rows_from(&self, from: Offset, end: Offset) -> Result<Vec<(Offset, IndexRow)>, ReadError> {
         self.rows_page(from, end, READ_BATCHES_MAX).await
     }
@@ -370,7 +370,12 @@ impl GroupView {
         end: Offset,
         rows_max: usize,
     ) -> Result<Vec<(Offset, IndexRow)>, ReadError> {
-        if let Some(rows) = self.rows_in_memory(from) {
+        let in_memory = || {
+            let mut rows = self.rows_in_memory(from)?;
+            rows.truncate(rows.partition_point(|(base, _)| *base < end).max(1));
+            Some(rows)
+        };
+        if let Some(rows) = in_memory() {
             return Ok(rows);
         }
         let group = self.group;
@@ -384,7 +389,7 @@ impl GroupView {
         let found = found.await.map_err(|error| ReadError::Disk(error.to_string()))?;
         if found.is_empty() {
             // The rows may have changed between the two lookups, so check memory again.
-            return self.rows_in_memory(from).ok_or_else(|| self.damaged("an index row is missing"));
+            return in_memory().ok_or_else(|| self.damaged("an index row is missing"));
         }
         let mut rows = Vec::with_capacity(found.len());
         for (key, value) in found {

@@ -174,3 +174,19 @@ async fn read_overtaken_by_retention_reports_the_trim() {
         trimmed(&read.await.expect("no panic").expect("no damage"), start);
     }
 }
+
+/// Otherwise messages published after `unsafe-recover` would be sent under both log ids, and be stored twice.
+#[tokio::test]
+async fn sealed_log_is_read_no_further_than_its_end() {
+    use meridian_machine::command::PartitionCommand;
+
+    let partition = Partition::in_region("eu").await;
+    partition.publish(3, 16).await;
+    let log = LogId::from_u128(0x78);
+    partition.command(PartitionCommand::Renew { stamp: partition.group.stamp(), log }).await;
+    partition.publish(2, 16).await;
+
+    assert_eq!(partition.read(OWN, 0, usize::MAX).await.expect("reads").pieces.len(), 1);
+    assert_eq!(partition.read(OWN, 3, usize::MAX).await.expect("reads").pieces.len(), 0);
+    assert_eq!(partition.read(log, 3, usize::MAX).await.expect("reads").pieces.len(), 1);
+}
