@@ -17,7 +17,7 @@ use meridian_raft::log_store::TailBudget;
 use meridian_raft::transport::{AddressBook, Links, RateLimiter, TcpDial};
 use meridian_raft::{FailureDetector, Group, GroupConfig, GroupIdentity, GroupParts, PeerClocks, Precedence};
 use meridian_replica::Replicas;
-use meridian_storage::{Disk, Engine, Writer};
+use meridian_storage::{Disk, Durability, Engine, WriteSet, Writer, WriterHandle};
 
 use crate::disk::HeldDisk;
 
@@ -75,6 +75,7 @@ pub(crate) struct Partition {
     pub(crate) registry: Arc<Replicas>,
     pub(crate) group: Arc<Group>,
     pub(crate) precedence: Arc<Precedence>,
+    writer: WriterHandle,
 }
 
 impl Partition {
@@ -97,7 +98,7 @@ impl Partition {
 
     async fn open(disk: Arc<HeldDisk>, budget: Arc<TailBudget>) -> Self {
         let parts = parts(&disk, budget);
-        let precedence = Arc::clone(&parts.precedence);
+        let (precedence, writer) = (Arc::clone(&parts.precedence), parts.writer.clone());
         let identity = GroupIdentity { group: GROUP, history: OWN, replica: REPLICA };
         let group = Group::open(identity, parts).await.expect("opens");
         group.initialize(BTreeMap::from([(REPLICA, NODE)])).await.expect("founded");
@@ -105,13 +106,15 @@ impl Partition {
         registry.insert(Arc::clone(&group));
         until("it leads", || group.is_leader().then_some(())).await;
         group.linearizable(PATIENCE).await.expect("it has applied what there is");
-        Self { disk, registry, group, precedence }
+        Self { disk, registry, group, precedence, writer }
     }
 
     /// Stops it, and opens it from its disk.
     pub(crate) async fn again(self) -> Self {
         self.registry.remove(GROUP);
         self.group.shutdown().await;
+        // Unlike after a real restart, the old writer lives on. It must not write while the tables are read.
+        self.writer.write(WriteSet::default(), Durability::Ordered).await.expect("flushes");
         let disk = Arc::clone(&self.disk);
         drop(self);
         Self::open(disk, TailBudget::new(0)).await
