@@ -79,7 +79,7 @@ mod tests {
         for slot in [1, 2, 1] {
             in_flight.register(about(slot));
         }
-        in_flight.register(SentRequest::Seek { waiter: Waiter::nobody() });
+        in_flight.register(SentRequest::Seek { waiter: Waiter::none() });
         assert_eq!((in_flight.lose(Slot(1)).len(), in_flight.lose_all().len()), (2, 2));
         assert!(in_flight.is_empty());
         assert_eq!(in_flight.register(about(1)), 5, "numbers go on rising");

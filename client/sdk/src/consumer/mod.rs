@@ -3,7 +3,7 @@
 //! A [`Consumer`] opens a stream to any node, which attaches it to the partition leaders. If the stream breaks, the
 //! consumer reconnects to another node and reports the messages that it holds, so that they are not redelivered while
 //! they are being processed, and resends unconfirmed acks. If a message went to another consumer meanwhile,
-//! [`Delivery::is_revoked`] or the rejection of its ack says so. A message may be delivered more than once, but not
+//! [`Delivery::is_revoked`] or the rejection of its ack reports it. A message may be delivered more than once, but not
 //! after its ack was confirmed.
 //!
 //! ```no_run

@@ -181,7 +181,7 @@ mod tests {
     const ACK: RequestKey = (Slot(1), Epochs { dispatch: 5, owner: 0, seek: 0 }, ActionKind::Ack);
 
     fn action(offset: u64) -> Action {
-        Action { from: offset, to: offset + 1, deliver_at_ms: 0, waiter: Waiter::nobody() }
+        Action { from: offset, to: offset + 1, deliver_at_ms: 0, waiter: Waiter::none() }
     }
 
     fn sent(outbox: &mut Outbox) -> Option<(RequestKey, Vec<u64>)> {

@@ -81,7 +81,7 @@ pub(super) struct Waiter(Option<Arc<Completion>>);
 
 impl Waiter {
     /// A waiter without a future.
-    pub(super) fn nobody() -> Self {
+    pub(super) fn none() -> Self {
         Self(None)
     }
 

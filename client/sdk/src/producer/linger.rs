@@ -110,7 +110,7 @@ mod tests {
         let next = now + MOST;
         assert!(linger.check_again_at(next, 16, next, MOST).is_some());
         assert!(linger.check_again_at(next + CHECK_INTERVAL, 16, next, MOST).is_none());
-        assert_eq!(linger.skips_left, SKIPPED_BATCHES, "it is no sign that somebody joined the next one");
+        assert_eq!(linger.skips_left, SKIPPED_BATCHES, "a larger next batch does not count as growth");
         let little = Duration::from_micros(300);
         let begun = Instant::now();
         let waits = (0..10_000).filter(|_| {

@@ -154,7 +154,7 @@ impl ConsumerState {
             let mut due = self.held.extend(now, RANGES_MAX);
             due.retain(|hold| self.sources.wire(hold.slot).is_some());
             for hold in due {
-                self.enqueue(ActionKind::Extend, hold.slot, Run::one(&hold), Waiter::nobody());
+                self.enqueue(ActionKind::Extend, hold.slot, Run::one(&hold), Waiter::none());
             }
         }
         loop {
