@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_cluster::control_plane::ControlPlane;
+use meridian_control::ControlMachine;
 use meridian_geo_link::Regions;
-use meridian_machine::control::ControlMachine;
 use meridian_model::{Region, RegionSet, TopicName};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_cluster::control_plane::{ControlError, ControlPlane};
+use meridian_control::{ControlChange, ControlMachine, ReceivedMetadata};
 use meridian_geo_link::{MetadataMessage, MetadataSource};
-use meridian_machine::control::{ControlChange, ControlMachine, ReceivedMetadata};
 use meridian_model::Region;
 use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{

@@ -7,11 +7,11 @@ use async_trait::async_trait;
 use meridian_api::Origins;
 use meridian_cluster::routing::Routing;
 use meridian_cluster::routing::{Leader, RouteError};
+use meridian_control::ControlMachine;
 use meridian_geo_link::{
     AckMessage, AckReplyKind, AckSource, IngestContext, IngestHandle, Ingress, MetadataMessage,
     PartitionName, Refusal, open_ingest,
 };
-use meridian_machine::control::ControlMachine;
 use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{TenantAsk, TopicClaim};
 use meridian_model::{GroupId, NodeId, Region};

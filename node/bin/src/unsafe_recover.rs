@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use meridian_cluster::data_dir::{DataDir, DataDirError};
 use meridian_config::Config;
-use meridian_machine::control::ControlMachine;
+use meridian_control::ControlMachine;
 use meridian_model::{GroupId, Incarnation, LogId, NodeId};
 use meridian_raft::rollback;
 use meridian_raft::unsafe_recovery::{self, Fence, StoredGroup};

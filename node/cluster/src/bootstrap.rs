@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_config::Config;
-use meridian_machine::control::{ControlChange, ControlDone, ControlRefusal};
+use meridian_control::{ControlChange, ControlDone, ControlRefusal};
 use meridian_model::feature::FeatureLevel;
 use meridian_model::topology::{NodeAddresses, NodeRecord};
 use meridian_model::{ClusterId, GroupId, Incarnation, LogId, NodeId, ReplicaId};

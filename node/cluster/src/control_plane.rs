@@ -6,11 +6,11 @@ pub(crate) mod voters;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_machine::Command;
-use meridian_machine::command::CommandError;
-use meridian_machine::control::{
+use meridian_control::{
     ControlChange, ControlCommand, ControlDone, ControlMachine, ControlRefusal, ControlReply,
 };
+use meridian_machine::Command;
+use meridian_machine::command::CommandError;
 use meridian_model::feature::{FeatureLevel, LevelRange};
 use meridian_model::{GroupId, NodeId, UnixMs};
 use meridian_net::call_outcome::{is_answer, never_sent};

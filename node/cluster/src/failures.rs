@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian_api::{AppendError, OriginsError, ReadError};
-use meridian_machine::control::ControlRefusal;
+use meridian_control::ControlRefusal;
 use meridian_model::{Refusal, TopicName};
 use meridian_proto::v1::{ErrorReason, Failure};
 

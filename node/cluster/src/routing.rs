@@ -6,7 +6,7 @@ mod lookup;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use meridian_machine::control::{self, ControlMachine, OmitsHop};
+use meridian_control::{self, ControlMachine, OmitsHop};
 use meridian_model::topology::{Placement, Replica};
 use meridian_model::{GroupId, LogId, NodeId, TopicName};
 use meridian_raft::{FailureDetector, Group, PeerClocks};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use meridian_machine::control::ControlMachine;
+use meridian_control::ControlMachine;
 use meridian_machine::partition::PartitionMachine;
 use meridian_machine::{Row, Table};
 use meridian_model::{GroupId, LogId as HistoryId};

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use meridian_machine::control::ControlReply;
+use meridian_control::ControlReply;
 use meridian_machine::partition::PartitionReply;
 use meridian_model::NodeId;
 use openraft::impls::leader_id_std;

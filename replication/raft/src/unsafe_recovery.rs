@@ -12,9 +12,9 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_control::ControlMachine;
 use meridian_machine::Command;
 use meridian_machine::command::PartitionCommand;
-use meridian_machine::control::ControlMachine;
 use meridian_model::{GroupId, Incarnation, LogId, NodeId, ReplicaId, UnixMs};
 use meridian_storage::keys::entry::EntryKind;
 use meridian_storage::keys::{entry, log, meta};

@@ -8,8 +8,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use meridian_api::{ReadError, StoredBatch};
+use meridian_control::ControlMachine;
 use meridian_machine::command::append_batch_at;
-use meridian_machine::control::ControlMachine;
 use meridian_machine::partition::PartitionMachine;
 use meridian_machine::{Effect, IndexRow};
 use meridian_model::limits::FRAME_BYTES_MAX;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use meridian_machine::control::{ControlChange, ControlRefusal, NodeState};
+use meridian_control::{ControlChange, ControlRefusal, NodeState};
 use meridian_model::{NodeId, ReplicaId};
 use meridian_raft::Group;
 use tokio::time::Instant;

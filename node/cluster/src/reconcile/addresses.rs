@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use meridian_machine::control::{ControlChange, ControlMachine, NodeState};
+use meridian_control::{ControlChange, ControlMachine, NodeState};
 use meridian_model::feature::Feature;
 use meridian_model::{Incarnation, NodeId};
 use meridian_raft::transport::AddressSource;

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use meridian_machine::control::balance::{BalanceNode, BalanceStep, next_steps};
-use meridian_machine::control::{ControlChange, NodeState};
+use meridian_control::balance::{BalanceNode, BalanceStep, next_steps};
+use meridian_control::{ControlChange, NodeState};
 
 use super::Reconciler;
 use super::node_liveness::NodeLiveness;

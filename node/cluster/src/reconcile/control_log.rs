@@ -6,7 +6,7 @@
 use std::io;
 use std::time::Duration;
 
-use meridian_machine::control::ControlChange;
+use meridian_control::ControlChange;
 use meridian_model::limits::{CONTROL_SEGMENT_BYTES, CONTROL_SEGMENT_ENTRIES};
 use meridian_raft::Group;
 

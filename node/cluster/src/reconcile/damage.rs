@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use meridian_machine::control::ControlChange;
+use meridian_control::ControlChange;
 use meridian_model::{GroupId, ReplicaId};
 use meridian_storage::keys::meta;
 use meridian_storage::{Durability, Family, WriteSet};

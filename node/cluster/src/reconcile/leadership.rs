@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_machine::control::NodeState;
+use meridian_control::NodeState;
 use meridian_model::limits::CLOCK_SKEW_MS_MAX;
 use meridian_model::{GroupId, NodeId, ReplicaId};
 use meridian_raft::{Group, PeerClocks};

@@ -8,7 +8,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_machine::control::{ControlChange, NodeState};
+use meridian_control::{ControlChange, NodeState};
 use meridian_model::topology::NodeRecord;
 use meridian_model::{GroupId, NodeId, ReplicaId};
 use meridian_raft::Group;

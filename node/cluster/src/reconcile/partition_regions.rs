@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use meridian_control::ControlMachine;
 use meridian_machine::command::{OriginCommand, PartitionCommand};
-use meridian_machine::control::ControlMachine;
 use meridian_machine::partition::{OriginRefusal, PartitionMachine, PartitionReply};
 use meridian_model::{GroupId, Region, Stamp};
 use meridian_raft::{Group, Reply};

@@ -2,7 +2,7 @@
 //!
 //! The first control leader with a configured region sets the name.
 
-use meridian_machine::control::ControlChange;
+use meridian_control::ControlChange;
 use meridian_model::Region;
 
 use super::Reconciler;

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_control::ControlMachine;
 use meridian_machine::Command;
 use meridian_machine::command::{PartitionCommand, PartitionPolicy, SubscriptionCommand};
-use meridian_machine::control::ControlMachine;
 use meridian_machine::partition::PartitionReply;
 use meridian_model::limits::{DEDUP_HORIZON_MS, DELAYED_SWEPT_MAX};
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, Retention, Topic};

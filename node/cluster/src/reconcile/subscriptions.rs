@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use meridian_api::ReadError;
+use meridian_control::{BeginAt, ControlMachine};
 use meridian_geo_protocol::AckSet;
 use meridian_machine::command::{PartitionCommand, SharingCommand, StartAt, SubscriptionCommand};
-use meridian_machine::control::{BeginAt, ControlMachine};
 use meridian_machine::partition::{PartitionMachine, PartitionReply, SubscriptionRefusal};
 use meridian_model::subscription::SubscriptionRules;
 use meridian_model::{Offset, Region, SubscriptionId};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use meridian_cluster::control_plane::ControlPlane;
-use meridian_machine::control::{ControlChange, ControlMachine, Subscription, SubscriptionSettings};
+use meridian_control::{ControlChange, ControlMachine, Subscription, SubscriptionSettings};
 use meridian_model::SubscriptionId;
 use meridian_model::limits::FLEETING_IDLE_MS;
 use meridian_proto::admin::SubscriptionStanding;
@@ -137,7 +137,7 @@ impl IdleSubscriptions {
 
 #[cfg(test)]
 mod tests {
-    use meridian_machine::control::BeginAt;
+    use meridian_control::BeginAt;
     use meridian_model::TopicName;
     use meridian_proto::admin::SharedStanding;
     use meridian_proto::v1::ErrorReason;

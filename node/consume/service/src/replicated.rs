@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_cluster::control_plane::ControlPlane;
+use meridian_control::{BeginAt, ControlChange, ControlMachine};
 use meridian_geo_link::{
     AckMessage, AckPayload, AckReplyKind, AckSource, LedPartition, LogCoverage, SharedSubscriptionKey,
     SharedSubscriptionState,
@@ -11,7 +12,6 @@ use meridian_geo_link::{
 use meridian_geo_protocol::audit::HeadAt;
 use meridian_geo_protocol::{AckState, CoverageRow};
 use meridian_geo_replicator::ReplicatedSubscriptions;
-use meridian_machine::control::{BeginAt, ControlChange, ControlMachine};
 use meridian_machine::partition::PartitionMachine;
 use meridian_model::home::TopicClaim;
 use meridian_model::subscription::Birth;

@@ -1,6 +1,6 @@
 //! Converts and validates subscription settings for the consumer and admin APIs.
 
-use meridian_machine::control::{BeginAt, ControlChange, SubscriptionSettings};
+use meridian_control::{BeginAt, ControlChange, SubscriptionSettings};
 use meridian_model::TopicName;
 use meridian_proto::requests::topic_name;
 use meridian_proto::subscription as wire;

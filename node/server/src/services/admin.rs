@@ -16,7 +16,7 @@ use meridian_cluster::failures::of_control;
 use meridian_cluster::probe::Prober;
 use meridian_cluster::routing::Routing;
 use meridian_cluster::storage_format::StorageFormat;
-use meridian_machine::control::{ControlChange, ControlMachine, NodeState};
+use meridian_control::{ControlChange, ControlMachine, NodeState};
 use meridian_model::NodeId;
 use meridian_proto::admin as pb;
 use meridian_proto::admin::admin_service_server::AdminService;

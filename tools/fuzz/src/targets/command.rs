@@ -4,13 +4,13 @@
 //! each batch of an append can be found by its position.
 
 use bytes::Bytes;
+use meridian_control::ControlChange;
 use meridian_geo_protocol::{RouteEpoch, SkipReason};
 use meridian_machine::Command;
 use meridian_machine::command::{
     AppendItem, CommandError, LiveDelayed, OriginCommand, PartitionCommand, PartitionPolicy, RelocateItem,
     SettlePart, StartAt, SubscriptionCommand, append_batch_at, append_batches, ingested,
 };
-use meridian_machine::control::ControlChange;
 use meridian_model::subscription::{DelayedRange, DelayedSettlement, Nack, Settlement, SubscriptionRules};
 use meridian_model::topology::{DeliveryPolicy, Retention};
 use meridian_model::{

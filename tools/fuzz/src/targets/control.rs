@@ -7,7 +7,7 @@ mod regions;
 mod replicas;
 
 use bytes::Bytes;
-use meridian_machine::control::{
+use meridian_control::{
     BeginAt, ControlChange, ControlCommand, ControlMachine, NodeState, SubscriptionSettings,
 };
 use meridian_machine::{Command, Effect, EntryId};

@@ -4,8 +4,8 @@
 //! change of the settings can send it to a second topic.
 
 use meridian_cluster::failures::catch_up;
+use meridian_control::ControlMachine;
 use meridian_machine::command::SubscriptionCommand;
-use meridian_machine::control::ControlMachine;
 use meridian_model::LogId;
 use meridian_model::feature::Feature;
 use meridian_proto::v1::{ErrorReason, Failure};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use meridian_cluster::control_plane::ControlPlane;
 use meridian_consume_runtime::DeadLetterResolver;
-use meridian_machine::control::ControlMachine;
+use meridian_control::ControlMachine;
 use meridian_model::{GroupId, LogId, SubscriptionId};
 
 /// Resolves destinations from the control state applied on this node.

@@ -1,6 +1,6 @@
 //! Resolves the destination of an outbox to a topic and a partition.
 
-use meridian_machine::control::{ControlMachine, Subscription};
+use meridian_control::{ControlMachine, Subscription};
 use meridian_model::topology::DeliveryPolicy;
 use meridian_model::{Region, TopicName};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meridian_machine::control::ControlMachine;
+use meridian_control::ControlMachine;
 use meridian_model::TopicName;
 use meridian_proto::requests::topic_name;
 use meridian_proto::v1::Failure;

@@ -6,7 +6,7 @@ mod requests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use meridian_machine::control::{BeginAt, SubscriptionSettings};
+use meridian_control::{BeginAt, SubscriptionSettings};
 use meridian_model::subscription::SubscriptionKind;
 use meridian_model::{ConsumerId, GroupId, LogId, SubscriptionId, TopicName};
 use meridian_proto::v1::subscribe_request::Request;

@@ -1,6 +1,6 @@
 //! Sets and reads namespace policies.
 
-use meridian_machine::control::{ControlChange, ControlMachine};
+use meridian_control::{ControlChange, ControlMachine};
 use meridian_model::topology::BacklogPolicy;
 use meridian_proto::admin as pb;
 use meridian_proto::requests::{self, expected_version};

@@ -1,7 +1,7 @@
 //! The state of the cluster as this node sees it.
 
-use meridian_machine::control::NodeState;
-use meridian_machine::control::balance::PartitionPlacement;
+use meridian_control::NodeState;
+use meridian_control::balance::PartitionPlacement;
 use meridian_model::{GroupId, NodeId, ReplicaId};
 use meridian_proto::admin as pb;
 use meridian_raft::Group;

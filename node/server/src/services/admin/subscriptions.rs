@@ -10,7 +10,7 @@ use meridian_consume::cursors::{PartitionCursors, begin_at};
 use meridian_consume::settings::{
     create_subscription, one_partition, subscription_settings, subscription_settings_to_wire,
 };
-use meridian_machine::control::{BeginAt, ControlChange, ControlDone, Subscription};
+use meridian_control::{BeginAt, ControlChange, ControlDone, Subscription};
 use meridian_model::{SubscriptionId, TopicName};
 use meridian_proto::admin as pb;
 use meridian_proto::admin::subscription_service_server::SubscriptionService;

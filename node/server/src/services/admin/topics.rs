@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meridian_cluster::routing::Leader;
-use meridian_machine::control::{ControlChange, ControlMachine};
+use meridian_control::{ControlChange, ControlMachine};
 use meridian_model::limits::{DELAY_MS_MAX, NAME_BYTES_MAX};
 use meridian_model::topology::{DeliveryPolicy, Topic};
 use meridian_model::{NodeId, TopicName};

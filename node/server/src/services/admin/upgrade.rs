@@ -1,7 +1,7 @@
 //! Reports whether an upgrade can be finalized, and finalizes it by raising the cluster's feature level.
 
 use futures::future::join_all;
-use meridian_machine::control::{ControlChange, ControlMachine};
+use meridian_control::{ControlChange, ControlMachine};
 use meridian_model::feature::{FeatureLevel, LevelRange};
 use meridian_model::{Incarnation, NodeId};
 use meridian_proto::admin as pb;

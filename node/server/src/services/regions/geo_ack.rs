@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use meridian_api::{Origins, ReadCommitted, ReadError, ReadOrigin};
 use meridian_cluster::failures::{of_origins, of_read};
+use meridian_control::ControlMachine;
 use meridian_geo_link::RemoteWatermarks;
 use meridian_geo_protocol::shipper::Piece;
-use meridian_machine::ControlMachine;
 use meridian_model::link::{Link, ShipFrom};
 use meridian_model::{GroupId, LogId, Offset, Region, RegionSet, Stamp, TopicName, UnixMs};
 use meridian_proto::v1::{AwaitRegionsRequest, AwaitRegionsResponse, ErrorReason, Failure};

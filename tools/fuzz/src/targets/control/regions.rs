@@ -1,7 +1,7 @@
 //! Seed commands and invariants for the control group's state about other regions.
 
+use meridian_control::{ControlChange, ControlMachine, HomeAction, NodeState};
 use meridian_geo_protocol::{RouteEpoch, Routes};
-use meridian_machine::control::{ControlChange, ControlMachine, HomeAction, NodeState};
 use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{
     Birth, Deletion, HomeVersion, NamespaceRevision, NamespaceTold, TenantHistory, TenantOffer, TenantTold,

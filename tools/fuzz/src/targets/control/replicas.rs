@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meridian_machine::control::ControlMachine;
+use meridian_control::ControlMachine;
 use meridian_model::{NodeId, ReplicaId};
 
 /// Panics if two replicas of a partition share a node, none is the preferred leader, or two replicas share an id.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meridian_cluster::failures::{catch_up, of_control};
-use meridian_machine::control::{BeginAt, ControlMachine};
+use meridian_control::{BeginAt, ControlMachine};
 use meridian_model::{GroupId, LogId, SubscriptionId, TopicName};
 use meridian_proto::v1::{ErrorReason, Failure};
 

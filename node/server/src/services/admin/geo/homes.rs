@@ -1,6 +1,6 @@
 //! Lists, moves and promotes the home regions of tenants, and resolves orphaned topics.
 
-use meridian_machine::control::{ControlChange, ControlMachine, HomeAction, TenantHome};
+use meridian_control::{ControlChange, ControlMachine, HomeAction, TenantHome};
 use meridian_model::feature::Feature;
 use meridian_proto::admin as pb;
 use meridian_proto::requests::topic_name;

@@ -1,6 +1,6 @@
 //! Adds, lists, updates and removes links; responses never contain their tokens.
 
-use meridian_machine::control::ControlChange;
+use meridian_control::ControlChange;
 use meridian_model::link::{Link, LinkTokens, ShipFrom};
 use meridian_model::{Region, UnixMs, limits};
 use meridian_proto::admin::{self as pb, ship_from::From};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_machine::control::{ControlChange, ControlMachine};
+use meridian_control::{ControlChange, ControlMachine};
 use meridian_model::link::NamespaceRegions;
 use meridian_model::{GroupId, RegionSet};
 use meridian_proto::admin as pb;

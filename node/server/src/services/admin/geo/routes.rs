@@ -1,6 +1,6 @@
 //! Sets and reads the route table, expanding shapes such as mesh and star into legs.
 
-use meridian_machine::control::{ControlChange, Leg, RouteEpoch, Routes};
+use meridian_control::{ControlChange, Leg, RouteEpoch, Routes};
 use meridian_proto::admin as pb;
 use meridian_proto::admin::set_routes_request::Shape;
 use meridian_proto::v1::Failure;
