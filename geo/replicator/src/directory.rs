@@ -59,7 +59,7 @@ pub(crate) async fn track(control: Arc<ControlPlane>, sender: watch::Sender<Opti
         }
         seen = applied;
         let nodes = u32::try_from(control.member_count()).unwrap_or(u32::MAX).max(1);
-        let found = control.look(|machine| regions(machine, nodes)).flatten();
+        let found = control.with_state(|machine| regions(machine, nodes)).flatten();
         sender.send_if_modified(|known| {
             let changed = known.as_deref() != found.as_ref();
             if changed {

@@ -40,14 +40,14 @@ impl MetadataSource for Homes {
             let offers = offers.map(|(offer, revisions)| MetadataMessage::Offer(Box::new(offer), revisions));
             digests.map(MetadataMessage::Digests).into_iter().chain(offers).collect()
         };
-        self.control.look(look).unwrap_or_default()
+        self.control.with_state(look).unwrap_or_default()
     }
 
     fn tenant(&self, to: &Region, ask: &TenantAsk, level: FeatureLevel) -> Option<MetadataMessage> {
         if let Some(newer) = &ask.newer {
             self.advance_past(&ask.tenant, newer);
         }
-        let answer = self.control.look(|machine| machine.tell(to, ask, level)).flatten()?;
+        let answer = self.control.with_state(|machine| machine.tell(to, ask, level)).flatten()?;
         let bytes = postcard::to_stdvec(&answer).map_or(usize::MAX, |bytes| bytes.len());
         let (told, history) = answer;
         if bytes > HOME_TOLD_BYTES_MAX {
@@ -75,7 +75,10 @@ impl Homes {
         match metadata {
             MetadataMessage::Digests(digests) => {
                 self.note_behind(from, &digests);
-                return self.control.look(|machine| machine.asks(from, &digests, level)).unwrap_or_default();
+                return self
+                    .control
+                    .with_state(|machine| machine.asks(from, &digests, level))
+                    .unwrap_or_default();
             }
             MetadataMessage::Tenant(told, history) => {
                 self.follow(from, *told, history.map(|history| *history)).await
@@ -89,7 +92,7 @@ impl Homes {
         let behind = |machine: &ControlMachine| {
             digests.iter().filter(|digest| machine.is_behind(from, digest)).collect::<Vec<_>>()
         };
-        for TenantDigest { tenant, at, .. } in self.control.look(behind).unwrap_or_default() {
+        for TenantDigest { tenant, at, .. } in self.control.with_state(behind).unwrap_or_default() {
             if self.seen_behind.lock().insert(tenant.clone()) {
                 tracing::warn!(
                     tenant,
@@ -103,7 +106,7 @@ impl Homes {
 
     /// If this home region has lost a version that another region knows, proposes to continue above that version.
     fn advance_past(&self, tenant: &str, known: &HomeVersion) {
-        if self.control.look(|machine| machine.has_lost(tenant, known)) != Some(true) {
+        if self.control.with_state(|machine| machine.has_lost(tenant, known)) != Some(true) {
             return;
         }
         let change = ControlChange::AdvanceHomeVersion { tenant: tenant.to_owned(), past: known.clone() };
@@ -129,7 +132,8 @@ impl Homes {
         let tenant = told.tenant.clone();
         let seen_behind = self.seen_behind.lock().contains(&tenant);
         let (received, seed) = (ReceivedMetadata { from: from.clone(), told, history, seen_behind }, seed());
-        let Some(change) = self.control.look(|machine| machine.follow_command(received, replica_count, seed))
+        let Some(change) =
+            self.control.with_state(|machine| machine.follow_command(received, replica_count, seed))
         else {
             return;
         };
@@ -139,7 +143,7 @@ impl Homes {
     }
 
     async fn take(&self, from: &Region, offer: Box<TenantOffer>, revisions: Vec<NamespaceRevision>) {
-        let wanted = self.control.look(|machine| machine.wants(from, &offer, &revisions));
+        let wanted = self.control.with_state(|machine| machine.wants(from, &offer, &revisions));
         let Some(replica_count) = self.replica_count().filter(|_| wanted == Some(true)) else { return };
         let (tenant, from, seed) = (offer.tenant.clone(), from.clone(), seed());
         let change = match revisions.is_empty() {
@@ -169,7 +173,7 @@ impl Homes {
 
     /// The replication factor for new topics. `None` while too few nodes of a new cluster have registered.
     fn replica_count(&self) -> Option<u32> {
-        let registered = self.control.look(|machine| machine.nodes().count())?;
+        let registered = self.control.with_state(|machine| machine.nodes().count())?;
         let usual = REPLICATION_FACTOR.min(self.control.member_count().max(registered).max(1));
         (registered >= usual).then_some(usual as u32)
     }

@@ -92,7 +92,7 @@ impl Ingress for RegionIngress {
         let is_other = |machine: &ControlMachine| {
             machine.group(placement.group).is_none_or(|(topic, _)| machine.is_other_topic(&topic.name, claim))
         };
-        if self.routing.control.look(is_other).ok_or(Refusal::NoLeader)? {
+        if self.routing.control.with_state(is_other).ok_or(Refusal::NoLeader)? {
             return Err(Refusal::OtherTopic);
         }
         match self.routing.leader_of(&placement) {

@@ -45,7 +45,7 @@ pub(crate) async fn track(
         look.tick().await;
         let groups = registry.all();
         let led: Vec<_> = groups.iter().filter(|group| group.is_leader()).filter_map(own_logs).collect();
-        let found = control.look(|machine| {
+        let found = control.with_state(|machine| {
             let partition = |OwnLogs { group, log, sealed }: &OwnLogs| {
                 let (topic, partition) = machine.group(*group).filter(|(topic, _)| !topic.deleting)?;
                 let place = PartitionName { topic: topic.name.clone(), partition };

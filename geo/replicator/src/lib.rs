@@ -70,21 +70,21 @@ pub struct ReplicatorParts {
     /// The limits of the geo listener.
     pub limits: meridian_config::LimitsConfig,
     /// The data directory, if there is one.
-    pub folder: Option<PathBuf>,
+    pub data_dir: Option<PathBuf>,
     /// The geo listener. Without one this node accepts no links, but still sends to other regions.
     pub listener: Option<Bound>,
     /// The random seed for jitter.
     pub seed: u64,
     /// Publishes the running links to the admin API, metrics and retention.
-    pub told: watch::Sender<Option<ActiveLinks>>,
+    pub active_links: watch::Sender<Option<ActiveLinks>>,
 }
 
 /// The services and tasks of a started replicator.
 pub struct Replicator {
     /// Receives replicated data that other nodes forward. Served on the raft listener.
-    pub brings: GeoPeerServiceServer<GeoPeer>,
+    pub peer_service: GeoPeerServiceServer<GeoPeer>,
     /// Handles audit requests from other nodes. Served on the raft listener.
-    pub audits: AuditPeerServiceServer<AuditPeer>,
+    pub audit_peer_service: AuditPeerServiceServer<AuditPeer>,
     /// Runs audits for the admin API.
     pub auditor: Auditor,
     /// The background tasks.
@@ -95,27 +95,27 @@ pub struct Replicator {
 #[derive(Clone)]
 pub struct ActiveLinks {
     /// The senders, which replicate to other regions.
-    pub exits: Arc<LinkSenders>,
+    pub senders: Arc<LinkSenders>,
     /// The receiver, which ingests from other regions.
-    pub entry: Arc<LinkReceiver>,
+    pub receiver: Arc<LinkReceiver>,
 }
 
 /// Starts the replicator. Links become active once the control group has named this cluster's region.
 pub fn start(parts: ReplicatorParts, life: &Lifecycle) -> Replicator {
     let routing = Arc::clone(&parts.routing);
     let (own, clocks) = (routing.own, Arc::clone(&routing.clocks));
-    let pointers = Arc::clone(&routing);
+    let hint_routing = Arc::clone(&routing);
     let hint: tunnel::LeaderHint = Arc::new(move |group, node, leader| match leader {
-        Some(leader) => pointers.told(group, leader),
-        None => pointers.failed(group, node),
+        Some(leader) => hint_routing.set_leader_hint(group, leader),
+        None => hint_routing.failed(group, node),
     });
     let tunnels = Tunnels::new(own, Arc::clone(&parts.links), hint);
     let origins = Arc::clone(&parts.origins);
     let homes = Homes::new(Arc::clone(&routing.control));
     let shared = Arc::clone(&parts.shared);
     let ingress = Arc::new(RegionIngress { routing, origins, clocks, tunnels, homes, shared });
-    let brings = GeoPeer { ingest: Arc::clone(&ingress) as _ };
-    let brings = GeoPeerServiceServer::new(brings)
+    let peer_service = GeoPeer { ingest: Arc::clone(&ingress) as _ };
+    let peer_service = GeoPeerServiceServer::new(peer_service)
         .max_decoding_message_size(RPC_BYTES_MAX)
         .max_encoding_message_size(RPC_BYTES_MAX);
     let control = Arc::clone(&parts.routing.control);
@@ -128,12 +128,12 @@ pub fn start(parts: ReplicatorParts, life: &Lifecycle) -> Replicator {
     });
     let transport = Arc::new(GrpcTransport { dial: Arc::clone(&parts.dial), tls: parts.tls.clone() });
     let auditor = Auditor { replicas: Arc::clone(&replicas), directory: directory.clone(), transport };
-    let audits = AuditPeerServiceServer::new(AuditPeer(replicas));
+    let audit_peer_service = AuditPeerServiceServer::new(AuditPeer(replicas));
     let tasks = vec![
         life.supervisor.spawn("geo directory", directory::track(control, named)),
         life.supervisor.spawn("geo replication", run(parts, ingress, auditor.clone(), life.clone())),
     ];
-    Replicator { brings, audits, auditor, tasks }
+    Replicator { peer_service, audit_peer_service, auditor, tasks }
 }
 
 /// Waits until the cluster has a region, then runs the senders and the geo listener.
@@ -159,14 +159,17 @@ async fn run(parts: ReplicatorParts, ingress: Arc<RegionIngress>, auditor: Audit
     let receiver = LinkReceiver::new(ReceiverConfig::default(), directory, ingress);
     receiver.remember(
         parts
-            .folder
+            .data_dir
             .as_deref()
-            .map(|folder| last_contact::load(folder, parts.clock.now()))
+            .map(|data_dir| last_contact::load(data_dir, parts.clock.now()))
             .unwrap_or_default(),
     );
-    let save_last_contact = last_contact::save_periodically(Arc::clone(&receiver), parts.folder, parts.clock);
-    parts.told.send_replace(Some(ActiveLinks { exits: Arc::clone(&senders), entry: Arc::clone(&receiver) }));
-    let _published = ActiveLinksGuard(parts.told);
+    let save_last_contact =
+        last_contact::save_periodically(Arc::clone(&receiver), parts.data_dir, parts.clock);
+    parts
+        .active_links
+        .send_replace(Some(ActiveLinks { senders: Arc::clone(&senders), receiver: Arc::clone(&receiver) }));
+    let _published = ActiveLinksGuard(parts.active_links);
     // The server stops with this task. If it ends earlier, it reports a node failure through `life`.
     let _server = parts.listener.map(|bound| {
         let audits =

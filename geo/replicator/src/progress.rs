@@ -92,7 +92,7 @@ impl ReplicationProgress {
     }
 
     fn links(&self) -> LinksTo {
-        let links = self.active_links.borrow().as_ref().map(|work| work.exits.status()).unwrap_or_default();
+        let links = self.active_links.borrow().as_ref().map(|work| work.senders.status()).unwrap_or_default();
         links.into_iter().map(|link| (link.region.clone(), link)).collect()
     }
 }
@@ -117,11 +117,12 @@ impl Destinations for ReplicationProgress {
     async fn covered(&self, group: GroupId) -> Option<Offset> {
         let replica = self.registry.get(group)?;
         let (held, end) = replica.view().partition(|machine| (PartitionLogs::of(machine), machine.end()))?;
-        let waited = self.control.look(|machine| waited(machine, group, &held)).flatten()?;
+        let waited = self.control.with_state(|machine| waited(machine, group, &held)).flatten()?;
         if waited.is_empty() {
             return None;
         }
-        let (here, links) = (self.control.look(|machine| machine.region().cloned()).flatten()?, self.links());
+        let (here, links) =
+            (self.control.with_state(|machine| machine.region().cloned()).flatten()?, self.links());
         let own = waited.get(&here).into_iter().flatten().map(|region| {
             // An unknown watermark counts as zero, so retention waits.
             links.get(region).and_then(|link| covered(&held.own, link)).unwrap_or_default()

@@ -198,8 +198,8 @@ struct Destination {
 async fn destination() -> Destination {
     let leading = Arc::new(Leading { log: partition("b", GROUP), leads: Mutex::new(true) });
     let (raft, incoming) = listen().await;
-    let brings = GeoPeerServiceServer::new(GeoPeer { ingest: Arc::clone(&leading) as _ });
-    tokio::spawn(Server::builder().add_service(brings).serve_with_incoming(incoming));
+    let peer_service = GeoPeerServiceServer::new(GeoPeer { ingest: Arc::clone(&leading) as _ });
+    tokio::spawn(Server::builder().add_service(peer_service).serve_with_incoming(incoming));
     let moves = Moves::default();
     let noted = Arc::clone(&moves);
     let told: crate::tunnel::LeaderHint = Arc::new(move |group, node, _| noted.lock().push((group, node)));

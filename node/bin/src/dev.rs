@@ -39,7 +39,7 @@ pub(crate) struct DevArgs {
 
 /// A node's listener. The value times 10 is its port offset.
 #[derive(Clone, Copy)]
-enum Kind {
+enum ListenerKind {
     Client = 0,
     Raft = 1,
     Metrics = 2,
@@ -47,28 +47,28 @@ enum Kind {
 }
 
 /// The distance from `--port` to the port of a listener. Regions count from 0 and nodes from 1.
-fn port_offset(region: u16, node: u64, kind: Kind) -> u16 {
+fn port_offset(region: u16, node: u64, kind: ListenerKind) -> u16 {
     region * 100 + kind as u16 * 10 + (node as u16 - 1)
 }
 
 impl DevArgs {
     /// The highest `--port`, inclusive, at which every listener of this cluster has a valid port.
     fn port_max(&self) -> u16 {
-        let last = if self.regions > 1 { Kind::Geo } else { Kind::Metrics };
+        let last = if self.regions > 1 { ListenerKind::Geo } else { ListenerKind::Metrics };
         u16::MAX - port_offset(self.regions - 1, self.nodes, last)
     }
 
     /// A listener's address. `--port` must be at most [`Self::port_max`].
-    fn address(&self, region: u16, node: u64, kind: Kind) -> String {
+    fn address(&self, region: u16, node: u64, kind: ListenerKind) -> String {
         let port = self.port + port_offset(region, node, kind);
         format!("127.0.0.1:{port}")
     }
 
     fn config(&self, region: u16, node: u64) -> Config {
-        let founder = |id| SeedNodeConfig {
+        let seed_node = |id| SeedNodeConfig {
             id,
-            client: self.address(region, id, Kind::Client),
-            raft: self.address(region, id, Kind::Raft),
+            client: self.address(region, id, ListenerKind::Client),
+            raft: self.address(region, id, ListenerKind::Raft),
             zone: format!("zone-{id}"),
         };
         let linked = self.regions > 1;
@@ -85,15 +85,15 @@ impl DevArgs {
             },
             cluster: ClusterConfig {
                 name,
-                nodes: (1..=self.nodes).map(founder).collect(),
+                nodes: (1..=self.nodes).map(seed_node).collect(),
                 initial_feature_level: None,
             },
             geo: linked.then(|| GeoConfig { region: regions::name(region) }),
             listen: ListenConfig {
-                client: self.address(region, node, Kind::Client),
-                raft: self.address(region, node, Kind::Raft),
-                metrics: Some(self.address(region, node, Kind::Metrics)),
-                geo: linked.then(|| self.address(region, node, Kind::Geo)),
+                client: self.address(region, node, ListenerKind::Client),
+                raft: self.address(region, node, ListenerKind::Raft),
+                metrics: Some(self.address(region, node, ListenerKind::Metrics)),
+                geo: linked.then(|| self.address(region, node, ListenerKind::Geo)),
                 ..ListenConfig::default()
             },
             tls: None,
@@ -160,11 +160,11 @@ async fn run_cluster(args: &DevArgs, opened: &mut Vec<Opened>) -> Result<(), Ser
 impl DevArgs {
     /// Prints the addresses and example commands for a single region.
     fn print_banner(&self) {
-        let first = self.address(0, 1, Kind::Client);
+        let first = self.address(0, 1, ListenerKind::Client);
         println!("A cluster of {} is running; its data is in {}.", count(self.nodes), self.data.display());
         println!();
         println!("  clients      {first}");
-        println!("  metrics      http://{}/metrics", self.address(0, 1, Kind::Metrics));
+        println!("  metrics      http://{}/metrics", self.address(0, 1, ListenerKind::Metrics));
         println!();
         println!("Try in another terminal:");
         let server = if self.port == 7171 { String::new() } else { format!(" --server {first}") };

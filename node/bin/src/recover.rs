@@ -45,9 +45,10 @@ fn recover(config: &Config, args: &RecoverArgs) -> Result<(), DataDirError> {
     if !path.exists() {
         return Err(io(std::io::ErrorKind::NotFound.into()));
     }
-    let mut folder = DataDir::open(path, NodeId(config.node.id), &config.cluster.name, super::serve::draw)?;
+    let mut directory =
+        DataDir::open(path, NodeId(config.node.id), &config.cluster.name, super::serve::random_u128)?;
     if let Some(name) = &args.restore {
-        let aside = folder.restore(name)?;
+        let aside = directory.restore(name)?;
         println!("Restored {name}; the previous data was moved to {}.", aside.display());
         println!("Start the node. If the data is still corrupt, it will be quarantined again.");
         return Ok(());

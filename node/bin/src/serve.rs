@@ -37,7 +37,7 @@ pub(crate) enum ServeError {
     #[error(transparent)]
     Descriptors(#[from] BudgetError),
     #[error(transparent)]
-    Folder(#[from] DataDirError),
+    DataDir(#[from] DataDirError),
     #[error("cannot open the storage engine in data directory {path}: {error}")]
     Engine { path: String, error: EngineError },
     #[error(transparent)]
@@ -52,7 +52,7 @@ pub(crate) enum ServeError {
 
 /// A locked data directory with its open database.
 pub(crate) struct Opened {
-    folder: DataDir,
+    data_dir: DataDir,
     closed: Option<Closed>,
 }
 
@@ -62,7 +62,7 @@ impl Opened {
     fn close(self) {
         const CLOSE_MAX: Duration = Duration::from_secs(2);
         if self.closed.is_some_and(|closed| !closed.wait(CLOSE_MAX)) {
-            let folder = self.folder.path().display();
+            let folder = self.data_dir.path().display();
             tracing::warn!(%folder, "closing the database timed out; the next start recovers as after a crash");
         }
     }
@@ -176,8 +176,8 @@ pub(crate) async fn start(
     config.limits = budget.limits;
     let id = NodeId(config.node.id);
     let name = config.cluster.name.clone();
-    let mut folder = DataDir::open(&config.node.data, id, &name, draw)?;
-    folder.renew_if_engine_is_gone(id, &name, draw)?;
+    let mut data_dir = DataDir::open(&config.node.data, id, &name, random_u128)?;
+    data_dir.renew_if_engine_is_gone(id, &name, random_u128)?;
     let options = RocksOptions {
         cache_bytes: config.storage.cache_bytes,
         memtable_bytes: config.storage.memtable_bytes,
@@ -189,31 +189,31 @@ pub(crate) async fn start(
     if options.unsafe_no_sync {
         tracing::warn!("storage.unsafe_no_sync is set: acknowledged messages WILL be lost when power fails");
     }
-    let engine = match folder.condemned() {
+    let engine = match data_dir.condemned() {
         Some(why) => Err(EngineError::Corruption(why)),
-        None => RocksEngine::open(&folder.engine(), &options),
+        None => RocksEngine::open(&data_dir.engine(), &options),
     };
     let cannot_open = |error| ServeError::Engine { path: config.node.data.display().to_string(), error };
     let engine = match engine {
         Err(EngineError::Corruption(why)) => {
-            let aside = folder.quarantine(id, &name, draw)?;
+            let quarantine = data_dir.quarantine(id, &name, random_u128)?;
             tracing::error!(
                 why,
-                quarantine = %aside.display(),
+                quarantine = %quarantine.display(),
                 "the stored data is corrupt and was quarantined; this node rejoins with an empty directory"
             );
-            RocksEngine::open(&folder.engine(), &options).map_err(cannot_open)?
+            RocksEngine::open(&data_dir.engine(), &options).map_err(cannot_open)?
         }
         other => other.map_err(cannot_open)?,
     };
     let closed = engine.closed();
     let parts = NodeParts {
         release_memory: allocator::release,
-        ..NodeParts::on_disk(Arc::new(engine), &folder, Arc::new(SystemClock))
+        ..NodeParts::on_disk(Arc::new(engine), &data_dir, Arc::new(SystemClock))
     };
-    let incarnation = folder.incarnation();
+    let incarnation = data_dir.incarnation();
     // Record it first: `Node::start` may fail after other tasks already hold the engine.
-    opened.push(Opened { folder, closed });
+    opened.push(Opened { data_dir, closed });
     let node = Node::start(config, parts).await?;
     tracing::info!(
         node = %node.id(),
@@ -225,7 +225,7 @@ pub(crate) async fn start(
     Ok(node)
 }
 
-pub(crate) fn draw() -> u128 {
+pub(crate) fn random_u128() -> u128 {
     u128::from(next_random()) << 64 | u128::from(next_random())
 }
 

@@ -35,7 +35,7 @@ pub(crate) struct UnsafeRecoverArgs {
 #[derive(Debug, thiserror::Error)]
 enum RecoveryError {
     #[error(transparent)]
-    Folder(#[from] DataDirError),
+    DataDir(#[from] DataDirError),
     #[error("cannot open the storage engine: {0}")]
     Engine(#[from] EngineError),
     #[error("cannot read the stored state: {0}")]
@@ -77,8 +77,8 @@ fn recover(config: &Config, args: &UnsafeRecoverArgs) -> Result<(), RecoveryErro
     if !config.node.data.exists() {
         return Err(RecoveryError::NoCluster);
     }
-    let folder = DataDir::open(&config.node.data, own, &config.cluster.name, super::serve::draw)?;
-    if let Some(why) = folder.condemned() {
+    let data_dir = DataDir::open(&config.node.data, own, &config.cluster.name, super::serve::random_u128)?;
+    if let Some(why) = data_dir.condemned() {
         return Err(RecoveryError::Damaged(why));
     }
     let options = RocksOptions {
@@ -87,7 +87,7 @@ fn recover(config: &Config, args: &UnsafeRecoverArgs) -> Result<(), RecoveryErro
         page_cache_bytes: config.storage.page_cache_bytes,
         ..RocksOptions::default()
     };
-    let rocks = RocksEngine::open(&folder.engine(), &options)?;
+    let rocks = RocksEngine::open(&data_dir.engine(), &options)?;
     let closed = rocks.closed();
     let engine: Arc<dyn Engine> = Arc::new(rocks);
     let outcome = recover_stored(&engine, own, args);
@@ -116,8 +116,9 @@ fn recover_stored(
     );
     let mut set = WriteSet::default();
     for of in &stuck {
-        let alone =
-            of.force_sole_voter(own, LogId(super::serve::draw().to_be_bytes())).filter(|_| !args.fence_only);
+        let alone = of
+            .force_sole_voter(own, LogId(super::serve::random_u128().to_be_bytes()))
+            .filter(|_| !args.fence_only);
         println!("  {}: {}", name_of(&control, of.group), verdict(of, own, &nodes, alone.is_some()));
         alone.into_iter().for_each(|one| one.writes().iter().cloned().for_each(|write| set.push(write)));
     }

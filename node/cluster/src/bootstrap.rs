@@ -93,13 +93,13 @@ pub struct Bootstrap {
     /// The control group client.
     pub control: Arc<ControlPlane>,
     /// The bootstrap progress that is reported to probing peers.
-    pub founding: Arc<BootstrapState>,
+    pub state: Arc<BootstrapState>,
     /// Probes the other nodes.
     pub prober: Prober,
     /// Whether data was quarantined here, so that this node must not form a new cluster.
     pub may_only_join: bool,
     /// The data directory, which holds quarantined data. `None` for a node without one.
-    pub folder: Option<PathBuf>,
+    pub data_dir: Option<PathBuf>,
 }
 
 /// Logs why the node is waiting, without repeating the previous reason.
@@ -163,7 +163,7 @@ impl Bootstrap {
         let identity = GroupIdentity { group: GroupId::CONTROL, history: LogId::default(), replica };
         let group = Group::open(identity, self.parts.clone()).await?;
         self.registry.insert(Arc::clone(&group));
-        self.founding.enter(Stage::Open(origin));
+        self.state.enter(Stage::Open(origin));
         Ok(group)
     }
 
@@ -177,7 +177,7 @@ impl Bootstrap {
 
     /// Determines the replica id of a node that has no control replica yet.
     async fn obtain_replica(&self) -> io::Result<(ReplicaId, Origin)> {
-        self.founding.enter(if self.may_only_join { Stage::Quarantined } else { Stage::Empty });
+        self.state.enter(if self.may_only_join { Stage::Quarantined } else { Stage::Empty });
         let level = self.config.cluster.initial_feature_level.unwrap_or(FeatureLevel::LATEST);
         let node = EmptyNode {
             node: self.own,
@@ -342,7 +342,7 @@ impl Bootstrap {
     /// After a quarantine, waits until every group with a replica placed here has a quorum without this node. Until
     /// then the quarantined data may be needed for a quorum, and requesting new replicas would invalidate it.
     async fn await_quorums(&self) -> Result<(), std::io::Error> {
-        let Some(directory) = self.folder.as_deref().filter(|path| !data_dir::is_rejoining(path)) else {
+        let Some(directory) = self.data_dir.as_deref().filter(|path| !data_dir::is_rejoining(path)) else {
             return Ok(());
         };
         let (mut logged, mut pause) = (String::new(), RETRY_AFTER);

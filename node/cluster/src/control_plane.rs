@@ -108,7 +108,9 @@ impl ControlPlane {
 
     /// The cluster's feature level as far as this node knows it. It may lag, and never runs ahead.
     pub fn feature_level(&self) -> FeatureLevel {
-        self.look(ControlMachine::feature_level).unwrap_or(FeatureLevel::BASE).max(self.links.feature_level())
+        self.with_state(ControlMachine::feature_level)
+            .unwrap_or(FeatureLevel::BASE)
+            .max(self.links.feature_level())
     }
 
     /// Refuses a change that some node may not be able to apply.
@@ -130,12 +132,12 @@ impl ControlPlane {
         self.group().is_some_and(|group| group.is_leader())
     }
 
-    /// Runs `look` on the locally applied state. Returns `None` while the replica is not running or is catching up.
-    pub fn look<R>(&self, look: impl FnOnce(&ControlMachine) -> R) -> Option<R> {
+    /// Runs `read` on the locally applied state. Returns `None` while the replica is not running or is catching up.
+    pub fn with_state<R>(&self, read: impl FnOnce(&ControlMachine) -> R) -> Option<R> {
         let group = self.group()?;
         match group.view().applied().catching_up {
             true => None,
-            false => group.view().control(look),
+            false => group.view().control(read),
         }
     }
 

@@ -150,7 +150,7 @@ where
         }
         return Err(refused);
     };
-    routing.told(group, leader);
+    routing.set_leader_hint(group, leader);
     if leader == routing.own {
         return Err(moved().into());
     }

@@ -28,7 +28,7 @@ pub struct Routing {
     /// The clocks and disk states that peers report.
     pub clocks: Arc<PeerClocks>,
     /// The failure detector.
-    pub signs: Arc<FailureDetector>,
+    pub failure_detector: Arc<FailureDetector>,
     /// The presumed leaders of partitions without a local replica.
     hints: LeaderHints,
     /// Round-robin counter for the node that clients are sent to for such a partition.
@@ -64,10 +64,10 @@ impl Routing {
         control: Arc<ControlPlane>,
         registry: Arc<Replicas>,
         clocks: Arc<PeerClocks>,
-        signs: Arc<FailureDetector>,
+        failure_detector: Arc<FailureDetector>,
     ) -> Self {
         let (hints, turn) = (LeaderHints::default(), AtomicUsize::new(0));
-        Self { own, control, registry, clocks, signs, hints, turn }
+        Self { own, control, registry, clocks, failure_detector, hints, turn }
     }
 
     /// Where to send a request for a partition: its leader, or a guess if there is no local replica.
@@ -113,14 +113,15 @@ impl Routing {
     }
 
     fn is_given_up(&self, leader: NodeId, group: &Group) -> bool {
-        self.signs.is_lost(leader) && group.lease_ends() <= Instant::now()
+        self.failure_detector.is_lost(leader) && group.lease_ends() <= Instant::now()
     }
 
     /// Whether `node` is suspected and, according to the local replicas, is not a usable leader of at least one of
     /// `groups`.
     pub fn gives_up(&self, node: NodeId, mut groups: impl Iterator<Item = GroupId>) -> bool {
         let leads = |group: Arc<Group>| group.leader() == Some(node) && !self.is_given_up(node, &group);
-        self.signs.is_lost(node) && groups.any(|group| !self.registry.get(group).is_some_and(leads))
+        self.failure_detector.is_lost(node)
+            && groups.any(|group| !self.registry.get(group).is_some_and(leads))
     }
 
     /// The other nodes with a replica, restricted to those heard from recently if there are any.
@@ -136,7 +137,7 @@ impl Routing {
     }
 
     /// Records that a peer named `leader` as the leader of `group`.
-    pub fn told(&self, group: GroupId, leader: NodeId) {
+    pub fn set_leader_hint(&self, group: GroupId, leader: NodeId) {
         self.hints.redirected(group, leader);
     }
 
@@ -156,7 +157,7 @@ impl Routing {
 
     /// The placement of a partition.
     pub fn placement(&self, topic: &TopicName, partition: u32) -> Result<Placement, RouteError> {
-        let found = self.control.look(|machine| find(machine, topic, partition).cloned());
+        let found = self.control.with_state(|machine| find(machine, topic, partition).cloned());
         found.unwrap_or(Err(RouteError::NotReady))
     }
 
@@ -166,20 +167,20 @@ impl Routing {
             let found = find(machine, topic, partition);
             matches!(found, Err(RouteError::NoTopic(_) | RouteError::NoPartition { .. }))
         };
-        self.control.look(unknown).unwrap_or(false)
+        self.control.with_state(unknown).unwrap_or(false)
     }
 
     /// The address of a node's client listener.
     pub fn client_address(&self, node: NodeId) -> Option<String> {
         self.control
-            .look(|machine| machine.node(node).map(|record| record.addresses.client.clone()))
+            .with_state(|machine| machine.node(node).map(|record| record.addresses.client.clone()))
             .flatten()
     }
 }
 
 impl Routes for Routing {
     fn route(&self, topic: &TopicName, partition: u32) -> Result<Route, RouteError> {
-        let found = self.control.look(|machine| {
+        let found = self.control.with_state(|machine| {
             let placement = find(machine, topic, partition)?;
             if let Some(home) = machine.orphaned_from(topic).cloned() {
                 return Err(RouteError::Orphaned { topic: topic.clone(), home });
@@ -197,7 +198,7 @@ impl Routes for Routing {
     }
 
     fn partitions(&self, topic: &TopicName) -> Result<u32, RouteError> {
-        let found = self.control.look(|machine| {
+        let found = self.control.with_state(|machine| {
             let found = machine.topic(topic).ok_or_else(|| missing(machine, topic))?;
             Ok(found.partitions.len() as u32)
         });
@@ -206,7 +207,7 @@ impl Routes for Routing {
 
     fn check_regions(&self, topic: &TopicName, named: &[String]) -> Result<(), RegionsError> {
         let (tenant, namespace) = (topic.tenant(), topic.namespace());
-        let checked = self.control.look(|machine| machine.check_named(tenant, namespace, named));
+        let checked = self.control.with_state(|machine| machine.check_named(tenant, namespace, named));
         checked.ok_or(RegionsError::NotReady)?.map_err(|error| match error {
             control::RegionsError::NotReplicated(region) => {
                 let (tenant, namespace) = (tenant.to_owned(), namespace.to_owned());

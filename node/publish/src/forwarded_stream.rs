@@ -127,7 +127,7 @@ impl ForwardedStream {
                 self.in_flight -= 1;
             }
             RelayOutcome::Redirected(leader, pending) => {
-                self.routing.told(group, leader);
+                self.routing.set_leader_hint(group, leader);
                 // Queue the batch at the new leader before releasing the route, so that no later batch overtakes it.
                 self.pass(leader, pending).await;
             }

@@ -26,7 +26,7 @@ pub(crate) fn reflection() -> Option<ServerReflectionServer<impl ServerReflectio
 pub(crate) async fn report_health(reporter: HealthReporter, control: Arc<ControlPlane>) {
     let mut reported = None;
     loop {
-        let ready = control.look(|machine| machine.cluster_id().is_some()) == Some(true);
+        let ready = control.with_state(|machine| machine.cluster_id().is_some()) == Some(true);
         if reported != Some(ready) {
             let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
             for service in [

@@ -260,7 +260,7 @@ impl Node {
             destinations: Arc::new(ReplicationProgress::new(&control, &registry, active_links.subscribe())),
             active_links,
             dial: parts.dial,
-            waits: Arc::default(),
+            retention_holds: Arc::default(),
             publishing: Arc::default(),
             authentication: parts.authentication,
             tls,

@@ -47,7 +47,7 @@ async fn check_with_peers(parts: &GroupParts, control: &ControlPlane) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let book = parts.links.addresses();
-        control.look(|machine| {
+        control.with_state(|machine| {
             for record in machine.nodes() {
                 book.offer(record.node, AddressSource::Registered, &record.addresses.raft);
             }

@@ -113,7 +113,7 @@ pub(crate) struct Wiring {
     /// How far the partitions that this node leads are replicated to other regions.
     pub(crate) destinations: Arc<dyn Destinations>,
     pub(crate) active_links: watch::Sender<Option<ActiveLinks>>,
-    pub(crate) waits: Arc<RetentionHolds>,
+    pub(crate) retention_holds: Arc<RetentionHolds>,
     /// Publish latency, which geo links use to yield to publishers.
     pub(crate) publishing: Arc<PublishStats>,
     pub(crate) authentication: Arc<dyn Authenticate>,
@@ -142,10 +142,10 @@ impl Wiring {
         &self,
         routing: &Arc<Routing>,
         forwarder: Arc<Forwarder>,
-        pages: ReadBudget,
+        read_budget: ReadBudget,
     ) -> ReadServiceServer<Read> {
         let (registry, routing) = (Arc::clone(&self.registry), Arc::clone(routing));
-        ReadServiceServer::new(Read { registry, routing, forwarder, pages })
+        ReadServiceServer::new(Read { registry, routing, forwarder, read_budget })
             .max_encoding_message_size(RESPONSE_BYTES_MAX)
     }
 
@@ -185,27 +185,37 @@ impl Wiring {
     fn subscribe(
         &self,
         cursors: &Arc<PartitionCursors>,
-        pages: ReadBudget,
+        read_budget: ReadBudget,
     ) -> SubscribeServiceServer<Subscribe> {
-        let (routing, room) = (Arc::clone(&cursors.routing), Arc::clone(&cursors.room));
-        let (ways, cursors) =
-            (PartitionChannels { routing, room, links: Arc::clone(&self.links) }, Arc::clone(cursors));
-        SubscribeServiceServer::new(Subscribe { ways, pullers: Pullers::default(), pages, cursors })
+        let (routing, dispatch) = (Arc::clone(&cursors.routing), Arc::clone(&cursors.dispatch));
+        let (channels, cursors) =
+            (PartitionChannels { routing, dispatch, links: Arc::clone(&self.links) }, Arc::clone(cursors));
+        SubscribeServiceServer::new(Subscribe { channels, pullers: Pullers::default(), read_budget, cursors })
             .max_encoding_message_size(RESPONSE_BYTES_MAX)
     }
 
-    fn dead_letters(&self, publish: &Publish, room: &Arc<DispatchRuntime>) -> DeadLetters {
-        let (publish, room) = (publish.clone(), Arc::clone(room));
+    fn dead_letters(&self, publish: &Publish, dispatch: &Arc<DispatchRuntime>) -> DeadLetters {
+        let (publish, dispatch) = (publish.clone(), Arc::clone(dispatch));
         let (registry, control) = (Arc::clone(&self.registry), Arc::clone(&self.control));
         let (fenced, delays) = Default::default();
-        DeadLetters { publish, room, registry, control, fenced, delays }
+        DeadLetters { publish, dispatch, registry, control, fenced, delays }
     }
 
-    fn cursors(&self, routing: &Arc<Routing>, room: &Arc<DispatchRuntime>) -> Arc<PartitionCursors> {
+    fn cursors(&self, routing: &Arc<Routing>, dispatch: &Arc<DispatchRuntime>) -> Arc<PartitionCursors> {
         let (registry, links) = (Arc::clone(&self.registry), Arc::clone(&self.links));
-        let (routing, room, watched) = (Arc::clone(routing), Arc::clone(room), UnusedSince::default());
-        let (waits, active_links) = (Arc::clone(&self.waits), self.active_links.subscribe());
-        Arc::new(PartitionCursors { routing, registry, links, room, watched, waits, active_links })
+        let (routing, dispatch, unused_since) =
+            (Arc::clone(routing), Arc::clone(dispatch), UnusedSince::default());
+        let (retention_holds, active_links) =
+            (Arc::clone(&self.retention_holds), self.active_links.subscribe());
+        Arc::new(PartitionCursors {
+            routing,
+            registry,
+            links,
+            dispatch,
+            unused_since,
+            retention_holds,
+            active_links,
+        })
     }
 
     /// Starts geo-replication.
@@ -231,11 +241,11 @@ impl Wiring {
             clock: Arc::new(WallClock(Arc::clone(&self.clocks))),
             tls: self.tls.clone(),
             limits: self.config.limits,
-            folder: self.data_dir.clone(),
+            data_dir: self.data_dir.clone(),
             listener,
             // The incarnation is random in production and reproducible in a simulation.
             seed: meridian_model::hash::key_hash(&self.incarnation.0),
-            told: self.active_links.clone(),
+            active_links: self.active_links.clone(),
         };
         meridian_geo_replicator::start(parts, lifecycle)
     }
@@ -283,7 +293,7 @@ impl Wiring {
         &self,
         producers: Arc<Producers>,
         cursors: Arc<PartitionCursors>,
-        room: Arc<DispatchRuntime>,
+        dispatch: Arc<DispatchRuntime>,
     ) -> PeerServiceServer<Peer> {
         PeerServiceServer::new(Peer {
             own: self.own,
@@ -301,15 +311,15 @@ impl Wiring {
             producers,
             registry: Arc::clone(&self.registry),
             cursors,
-            room,
+            dispatch,
         })
         .max_decoding_message_size(RPC_BYTES_MAX)
         .max_encoding_message_size(RPC_BYTES_MAX)
     }
 
-    fn expiry(&self, room: &Arc<DispatchRuntime>) -> Expiry {
-        let (registry, waits) = (Arc::clone(&self.registry), Arc::clone(&self.waits));
-        Expiry { registry, room: Arc::clone(room), waits }
+    fn expiry(&self, dispatch: &Arc<DispatchRuntime>) -> Expiry {
+        let (registry, retention_holds) = (Arc::clone(&self.registry), Arc::clone(&self.retention_holds));
+        Expiry { registry, dispatch: Arc::clone(dispatch), retention_holds }
     }
 
     /// Serves the client, Raft, admin and geo listeners, and spawns the services' background tasks.
@@ -318,25 +328,25 @@ impl Wiring {
         let forwarder = Arc::new(Forwarder { links: Arc::clone(&self.links) });
         let producers = self.producers(&routing);
         let publish = self.publish(&routing, &producers, &forwarder);
-        let room = self.dispatch_runtime();
-        let dead_letters = self.dead_letters(&publish, &room);
+        let dispatch = self.dispatch_runtime();
+        let dead_letters = self.dead_letters(&publish, &dispatch);
         let publish = PublishServiceServer::new(publish).max_decoding_message_size(RPC_BYTES_MAX);
         let regions = self.regions(&routing, &forwarder);
-        let pages = ReadBudget::new(self.config.limits.reading_bytes);
-        let read = self.read(&routing, forwarder, pages.clone());
-        let cursors = self.cursors(&routing, &room);
-        let subscribe = self.subscribe(&cursors, pages);
+        let read_budget = ReadBudget::new(self.config.limits.reading_bytes);
+        let read = self.read(&routing, forwarder, read_budget.clone());
+        let cursors = self.cursors(&routing, &dispatch);
+        let subscribe = self.subscribe(&cursors, read_budget);
         let idle = IdleSubscriptions { control: Arc::clone(&self.control), cursors: Arc::clone(&cursors) };
-        let Replicator { brings, audits, auditor, tasks: geo_tasks } =
+        let Replicator { peer_service, audit_peer_service, auditor, tasks: geo_tasks } =
             self.start_replicator(&routing, &cursors, listeners.geo, lifecycle);
         let (admin, subscriptions, geo) = self.administration(&routing, &cursors, auditor);
         let metadata = MetadataServiceServer::new(Metadata { routing });
-        let expiry = self.expiry(&room);
-        let peer = self.peer(producers, cursors, room);
+        let expiry = self.expiry(&dispatch);
+        let peer = self.peer(producers, cursors, dispatch);
         let (reporter, health) = tonic_health::server::health_reporter();
         let limits = &self.config.limits;
-        let guarded = |intake| {
-            servers::for_clients(limits, &self.authentication, &intake)
+        let guarded = |limiter| {
+            servers::for_clients(limits, &self.authentication, &limiter)
                 .layer(ClusterCheck::for_clients(&self.links))
                 .add_service(health.clone())
         };
@@ -348,8 +358,8 @@ impl Wiring {
         let nodes = servers::for_nodes(limits)
             .layer(ClusterCheck::for_nodes(&self.links))
             .add_service(peer)
-            .add_service(brings)
-            .add_service(audits)
+            .add_service(peer_service)
+            .add_service(audit_peer_service)
             .add_service(publish)
             .add_service(read)
             .add_service(regions)
@@ -358,9 +368,9 @@ impl Wiring {
         let for_clients = servers::client_acceptor(limits, tls);
         let mut tasks = vec![
             lifecycle.supervisor.spawn("health status", report_health(reporter, Arc::clone(&self.control))),
-            lifecycle.supervisor.spawn("dead letters", dead_letters.keep()),
-            lifecycle.supervisor.spawn("idle subscriptions", idle.keep()),
-            lifecycle.supervisor.spawn("message expiry", expiry.keep()),
+            lifecycle.supervisor.spawn("dead letters", dead_letters.run()),
+            lifecycle.supervisor.spawn("idle subscriptions", idle.run()),
+            lifecycle.supervisor.spawn("message expiry", expiry.run()),
         ];
         tasks.push(servers::run(servers::raft_acceptor(limits, tls), nodes, listeners.raft, lifecycle));
         match listeners.admin {
@@ -370,8 +380,7 @@ impl Wiring {
             }
             Some(bound) => {
                 // A separate request limiter keeps admin calls and health checks working under any client load.
-                let operators =
-                    guarded(RequestLimiter::of_operators(limits)).add_optional_service(reflection());
+                let operators = guarded(RequestLimiter::for_admin(limits)).add_optional_service(reflection());
                 let operators = operators.add_service(admin).add_service(subscriptions).add_service(geo);
                 tasks.push(servers::run(for_clients, clients, listeners.client, lifecycle));
                 tasks.push(servers::run(servers::admin_acceptor(limits, tls), operators, bound, lifecycle));
@@ -396,7 +405,7 @@ impl Wiring {
             registry: Arc::clone(&self.registry),
             parts: self.parts.clone(),
             comparison: Arc::clone(&self.comparison),
-            waits: Arc::clone(&self.waits),
+            retention_holds: Arc::clone(&self.retention_holds),
             links: self.active_links.subscribe(),
         };
         let router = crate::telemetry::metrics::router(source);
@@ -425,10 +434,10 @@ impl Wiring {
             disk,
             prober: self.prober(),
             format: Arc::clone(&self.format),
-            folder: self.data_dir.clone(),
+            data_dir: self.data_dir.clone(),
             comparison: Arc::clone(&self.comparison),
             destinations: Arc::clone(&self.destinations),
-            waits: Arc::clone(&self.waits),
+            retention_holds: Arc::clone(&self.retention_holds),
             region: self.config.geo.as_ref().map(|geo| geo.region.clone()),
             failed,
         };
@@ -446,7 +455,7 @@ impl Wiring {
 
     /// Spawns the task that forms or joins the cluster.
     pub(crate) fn join_cluster(self, failed: tokio::sync::mpsc::Sender<NodeError>) -> JoinHandle<()> {
-        let formation = Bootstrap {
+        let bootstrap = Bootstrap {
             prober: self.prober(),
             own: self.own,
             incarnation: self.incarnation,
@@ -455,12 +464,12 @@ impl Wiring {
             parts: self.parts,
             registry: self.registry,
             control: self.control,
-            founding: self.bootstrap,
+            state: self.bootstrap,
             may_only_join: self.may_only_join,
-            folder: self.data_dir,
+            data_dir: self.data_dir,
         };
         self.links.supervisor().spawn("cluster formation", async move {
-            if let Err(error) = formation.run().await {
+            if let Err(error) = bootstrap.run().await {
                 // The receiver lives as long as the node.
                 let _ = failed.send(NodeError::Control(error)).await;
             }

@@ -47,7 +47,8 @@ impl Auditor {
     /// Compares every log of a partition with what the region `with` holds of it.
     pub async fn compare(&self, name: &PartitionName, with: &str) -> Result<Vec<pb::ComparedLog>, Failure> {
         let regions = self.regions()?;
-        let claim = self.replicas.routing.control.look(|machine| machine.claim(machine.topic(&name.topic)?));
+        let claim =
+            self.replicas.routing.control.with_state(|machine| machine.claim(machine.topic(&name.topic)?));
         let other = RemotePartition::find(&self.transport, &regions, (name, claim.flatten()), with)?;
         let placement = self.replicas.placement(name).map_err(|error| of_route(&error))?;
         let mut compared = Vec::new();

@@ -54,7 +54,7 @@ impl AuditService for RegionAuditService {
         let log = wire::log_from(&request.log).ok_or_else(|| malformed("log"))?;
         let asked = request.asked.map(wire::asked_from).ok_or_else(|| malformed("asked"))?;
         let claim = wire::claim_from(request.claim).ok_or_else(|| malformed("claim"))?;
-        if self.replicas.routing.control.look(|machine| machine.is_other_topic(&topic, claim.as_ref()))
+        if self.replicas.routing.control.with_state(|machine| machine.is_other_topic(&topic, claim.as_ref()))
             == Some(true)
         {
             let why = format!("topic {topic} in this region is a different topic with the same name");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meridian_sdk::admin::{LinkToken, NewLink};
 use meridian_sdk::{Client, ClientConfig, Error, Region};
 
-use super::{DevArgs, Kind, count};
+use super::{DevArgs, ListenerKind, count};
 
 const NAMES: [&str; 3] = ["eu", "us", "ap"];
 /// The token of every link. It need not be secret, because all listeners are on loopback.
@@ -21,7 +21,7 @@ pub(super) fn name(region: u16) -> Region {
 
 impl DevArgs {
     fn client(&self, region: u16) -> Result<Client, Error> {
-        let addresses = (1..=self.nodes).map(|node| self.address(region, node, Kind::Client));
+        let addresses = (1..=self.nodes).map(|node| self.address(region, node, ListenerKind::Client));
         Client::new(ClientConfig::new(addresses))
     }
 
@@ -35,7 +35,7 @@ impl DevArgs {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             for to in (0..self.regions).filter(|to| *to != from) {
-                let endpoints = (1..=self.nodes).map(|node| self.address(to, node, Kind::Geo));
+                let endpoints = (1..=self.nodes).map(|node| self.address(to, node, ListenerKind::Geo));
                 let link = NewLink {
                     token: Some(LinkToken::new(TOKEN)),
                     accepted_tokens: vec![LinkToken::new(TOKEN)],
@@ -57,11 +57,12 @@ impl DevArgs {
         println!("{regions} regions of {nodes} each are running; their data is in {}.", self.data.display());
         println!();
         for region in 0..regions {
-            println!("  {}           {}", name(region), self.address(region, 1, Kind::Client));
+            println!("  {}           {}", name(region), self.address(region, 1, ListenerKind::Client));
         }
         println!();
         println!("Try in another terminal (topics created in the first region appear in all regions):");
-        let (here, there) = (self.address(0, 1, Kind::Client), self.address(1, 1, Kind::Client));
+        let (here, there) =
+            (self.address(0, 1, ListenerKind::Client), self.address(1, 1, ListenerKind::Client));
         println!("  meridian --server {here} topic create hello");
         println!("  echo 'hello, world' | meridian --server {here} publish hello");
         println!("  meridian --server {there} read hello");

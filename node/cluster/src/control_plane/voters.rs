@@ -72,7 +72,7 @@ impl ControlPlane {
             is_reachable: self.is_there(node),
             is_dead: false,
         };
-        let others = self.look(|machine| {
+        let others = self.with_state(|machine| {
             let stays = |node: &NodeId| node != leaver && machine.node_state(*node) != NodeState::Leaving;
             let others = machine.nodes().map(|record| record.node).filter(stays);
             // Repeating the request for a node that is already leaving succeeds.

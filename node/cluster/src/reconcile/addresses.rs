@@ -42,7 +42,7 @@ async fn follow_control_state(reconciler: &Reconciler) {
         if let Some(cluster) = reconciler.control.cluster_id() {
             book.set_cluster(cluster);
         }
-        reconciler.control.look(|machine| {
+        reconciler.control.with_state(|machine| {
             for record in machine.nodes() {
                 book.offer(record.node, AddressSource::Registered, &record.addresses.raft);
             }
@@ -72,7 +72,9 @@ async fn record_fence(reconciler: &Reconciler) {
     let mut seen = None;
     loop {
         for (&node, &incarnation) in &fence.lives {
-            if reconciler.control.look(|machine| needs_fencing(machine, node, incarnation)) != Some(true) {
+            if reconciler.control.with_state(|machine| needs_fencing(machine, node, incarnation))
+                != Some(true)
+            {
                 continue;
             }
             let change = ControlChange::SetNodeState { node, node_state: NodeState::Fenced { incarnation } };
@@ -115,8 +117,9 @@ async fn track(reconciler: &Reconciler, node: NodeId) {
     let (mut pause, mut was_foreign) = (POLL_EVERY, false);
     loop {
         let candidates = links.addresses().candidates(node);
-        let gone =
-            reconciler.control.look(|machine| matches!(machine.node_state(node), NodeState::Gone { .. }));
+        let gone = reconciler
+            .control
+            .with_state(|machine| matches!(machine.node_state(node), NodeState::Gone { .. }));
         let located = if gone == Some(true) { None } else { Some(reconciler.prober.locate(node).await) };
         if let Some(Err(ProbeError::OtherCluster(why))) = &located
             && !std::mem::replace(&mut was_foreign, true)

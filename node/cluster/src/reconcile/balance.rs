@@ -35,7 +35,7 @@ impl Reconciler {
             return;
         }
         let dead_after = Duration::from_millis(self.membership.dead_after_ms);
-        let planned = self.control.look(|machine| {
+        let planned = self.control.with_state(|machine| {
             let to_balance_node = |record: &meridian_model::topology::NodeRecord| {
                 let (node, state) = (record.node, machine.node_state(record.node));
                 let (steady, dead) = (liveness.is_steady(node), liveness.is_silent(node, dead_after));
@@ -72,7 +72,7 @@ impl Reconciler {
 
     async fn remove_decommissioned_nodes(&self) {
         let Some(group) = self.control.group() else { return };
-        let empty = self.control.look(|machine| {
+        let empty = self.control.with_state(|machine| {
             let leaving =
                 machine.nodes().filter(|record| machine.node_state(record.node) == NodeState::Leaving);
             let empty = leaving.filter(|record| machine.carries(record.node) == 0);

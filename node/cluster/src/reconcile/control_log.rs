@@ -45,7 +45,7 @@ impl Reconciler {
 
     async fn trim_control_log(&self, open: &mut OpenSegment) -> io::Result<()> {
         let Some(group) = self.control.group().filter(|group| group.is_leader()) else { return Ok(()) };
-        let bounds = self.control.look(|machine| {
+        let bounds = self.control.with_state(|machine| {
             let closed = machine.log_closed().map_or(0, |at| at.index);
             (closed, machine.last_applied().index)
         });

@@ -94,7 +94,7 @@ impl Reconciler {
             return Ok(());
         }
         tracing::error!(%group, why, "replica has damaged messages; stopping it to rebuild it from its peers");
-        if let Some(data) = self.folder.as_deref() {
+        if let Some(data) = self.data_dir.as_deref() {
             let directory = data_dir::new_quarantine(data)?;
             if let Err(error) = self.copy_to_quarantine(&directory, &format!("{group}: {why}\n")).await {
                 std::fs::remove_dir_all(&directory)?;
@@ -118,7 +118,7 @@ impl Reconciler {
     /// here.
     async fn rebuild(&self, condemned: &BTreeSet<GroupId>) {
         let others: Vec<_> =
-            self.control.look(|machine| machine.nodes().map(|r| r.node).collect()).unwrap_or_default();
+            self.control.with_state(|machine| machine.nodes().map(|r| r.node).collect()).unwrap_or_default();
         if others.is_empty() {
             return;
         }
@@ -148,7 +148,7 @@ impl Reconciler {
     /// The replica of `group` that is placed on this node, if any. The outer `None` means that the control state is
     /// unavailable.
     fn placed_here(&self, group: GroupId) -> Option<Option<ReplicaId>> {
-        self.control.look(|machine| {
+        self.control.with_state(|machine| {
             let (topic, partition) = machine.group(group)?;
             let placement = topic.partitions.get(partition as usize)?;
             let replicas = placement.replicas.iter().chain(machine.leaving(group));

@@ -20,7 +20,8 @@ pub(super) async fn run(reconciler: Reconciler) {
     let mut seen = BTreeMap::new();
     loop {
         tokio::time::sleep(EVERY).await;
-        let nodes = reconciler.control.look(|machine| machine.nodes().map(|record| record.node).collect());
+        let nodes =
+            reconciler.control.with_state(|machine| machine.nodes().map(|record| record.node).collect());
         let nodes: BTreeSet<NodeId> = nodes.unwrap_or_default();
         let exists =
             |group: GroupId, node: NodeId| nodes.contains(&node) && reconciler.registry.get(group).is_some();

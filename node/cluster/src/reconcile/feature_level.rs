@@ -6,7 +6,7 @@ pub(super) async fn run(reconciler: Reconciler) {
     let mut seen = None;
     loop {
         seen = reconciler.control_moved(seen).await;
-        let Some(level) = reconciler.control.look(|machine| machine.feature_level()) else { continue };
+        let Some(level) = reconciler.control.with_state(|machine| machine.feature_level()) else { continue };
         if level <= reconciler.parts.links.feature_level() {
             continue;
         }

@@ -51,7 +51,8 @@ struct Observations {
 
 impl Observations {
     fn update(&mut self, reconciler: &Reconciler) {
-        let nodes = reconciler.control.look(|machine| machine.nodes().map(|record| record.node).collect());
+        let nodes =
+            reconciler.control.with_state(|machine| machine.nodes().map(|record| record.node).collect());
         let nodes: Vec<NodeId> = nodes.unwrap_or_default();
         let heard = |node: &NodeId| reconciler.parts.clocks.may_lead(*node);
         self.steady.retain(|node, _| heard(node));
@@ -98,7 +99,7 @@ impl Reconciler {
     /// If this node or its replica is being drained, the successor: the preferred leader, or else the voter with the
     /// least lag.
     fn successor_if_drained(&self, group: &Group, voters: &BTreeMap<ReplicaId, NodeId>) -> Option<ReplicaId> {
-        let serves = self.control.look(|machine| {
+        let serves = self.control.with_state(|machine| {
             let leaves = machine.leaving(group.id()).any(|old| old.node == self.own);
             if machine.node_state(self.own) == NodeState::Serving && !leaves {
                 return None;
@@ -118,7 +119,7 @@ impl Reconciler {
     }
 
     fn preferred(&self, group: GroupId) -> Option<NodeId> {
-        self.control.look(|machine| {
+        self.control.with_state(|machine| {
             let (topic, partition) = machine.group(group)?;
             topic.partitions.get(partition as usize).map(|placement| placement.preferred_leader)
         })?

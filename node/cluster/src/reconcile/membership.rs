@@ -110,7 +110,7 @@ impl Reconciler {
     }
 
     fn wanted(&self, liveness: &NodeLiveness) -> BTreeMap<GroupId, DesiredMembers> {
-        let wanted = self.control.look(|machine| {
+        let wanted = self.control.with_state(|machine| {
             let mut wanted = BTreeMap::new();
             for placement in machine.topics().flat_map(|topic| topic.partitions.iter()) {
                 let voters =
@@ -150,7 +150,7 @@ impl Reconciler {
 
     /// Completes the moves whose old replica has left a group led here, which lets its node delete that replica.
     async fn finish_moves(&self) {
-        let leaving = self.control.look(|machine| {
+        let leaving = self.control.with_state(|machine| {
             machine.all_leaving().map(|(group, old)| (group, old.replica)).collect::<Vec<_>>()
         });
         for (id, replica) in leaving.unwrap_or_default() {
@@ -172,7 +172,7 @@ impl Reconciler {
         if !self.control.is_leader() {
             return;
         }
-        let deleting = self.control.look(|machine| {
+        let deleting = self.control.with_state(|machine| {
             let topics = machine.topics().filter(|topic| topic.deleting);
             topics.map(|topic| (topic.name.clone(), topic.version)).collect::<Vec<_>>()
         });

@@ -68,13 +68,13 @@ pub struct Reconciler {
     /// The format level of this node's storage.
     pub format: Arc<StorageFormat>,
     /// The data directory, where damaged data is quarantined. `None` for a node without one.
-    pub folder: Option<PathBuf>,
+    pub data_dir: Option<PathBuf>,
     /// The results of state digest comparisons.
     pub comparison: Arc<Comparison>,
     /// The replication progress of other regions.
     pub destinations: Arc<dyn Destinations>,
     /// Statistics on the data that retention holds back or drops.
-    pub waits: Arc<RetentionHolds>,
+    pub retention_holds: Arc<RetentionHolds>,
     /// The region in this node's configuration.
     pub region: Option<Region>,
     /// Called if the configured region is not the cluster's, in which case the node must stop.

@@ -24,7 +24,8 @@ impl NodeLiveness {
             self.0.clear();
             return;
         }
-        let nodes = reconciler.control.look(|machine| machine.nodes().map(|record| record.node).collect());
+        let nodes =
+            reconciler.control.with_state(|machine| machine.nodes().map(|record| record.node).collect());
         let nodes: Vec<NodeId> = nodes.unwrap_or_default();
         let now = Instant::now();
         let silent_after =

@@ -73,7 +73,7 @@ impl Step {
 impl Reconciler {
     fn step(&self) -> Step {
         let leads = self.control.is_leader();
-        let look = self.control.look(|machine| {
+        let look = self.control.with_state(|machine| {
             let named = machine.region();
             machine.cluster_id().map(|_| Step::of(self.region.as_ref(), named, leads))
         });

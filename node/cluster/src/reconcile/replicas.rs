@@ -53,7 +53,7 @@ impl Reconciler {
     /// The partitions that have a replica on this incarnation of the node. `None` until the local control state
     /// includes this node's registration.
     fn placed(&self) -> Option<Vec<(Placement, ReplicaId)>> {
-        self.control.look(|machine| {
+        self.control.with_state(|machine| {
             let registered =
                 machine.node(self.own).is_some_and(|record| record.incarnation == self.incarnation);
             let here = |placement: &Placement| {
@@ -125,7 +125,7 @@ impl Reconciler {
     /// before the lost nodes are back would otherwise never have a quorum. Such founders exist below feature level 2,
     /// and in partitions created before the control state marked those nodes as fenced.
     fn found(&self, placement: &Placement, group: std::sync::Arc<Group>, fence: &Fence) {
-        let leaving = self.control.look(|machine| machine.leaving(placement.group).copied().collect());
+        let leaving = self.control.with_state(|machine| machine.leaving(placement.group).copied().collect());
         let leaving: Vec<Replica> = leaving.unwrap_or_default();
         let founders = placement.replicas.iter().chain(&leaving);
         let founders = founders.filter(|replica| placement.founders.contains(&replica.replica));

@@ -29,7 +29,7 @@ pub(super) async fn run(reconciler: Reconciler) {
     loop {
         tokio::time::sleep(EVERY).await;
         let led = reconciler.led();
-        reconciler.waits.release(|group| led.iter().any(|(led, _)| *led == group));
+        reconciler.retention_holds.release(|group| led.iter().any(|(led, _)| *led == group));
         for (id, topic) in led {
             if let Some(group) = reconciler.registry.get(id) {
                 reconciler.enforce_retention(&group, &topic).await;
@@ -68,7 +68,7 @@ impl TopicSettings {
 
 impl Reconciler {
     fn led(&self) -> Vec<(GroupId, TopicSettings)> {
-        let all = self.control.look(|machine| {
+        let all = self.control.with_state(|machine| {
             let partitions = machine.topics().flat_map(|topic| {
                 let settings = TopicSettings::of(machine, topic);
                 topic.partitions.iter().map(move |placement| (placement.group, settings.clone()))
@@ -124,7 +124,7 @@ impl Reconciler {
         let due = self.limit_to_replicated(group, due, covered)?;
         let oldest = group.view().partition(|machine| relocation::oldest(machine, due))?;
         if oldest.is_empty() {
-            self.waits.hold_for_subscriptions(group.id(), 0);
+            self.retention_holds.hold_for_subscriptions(group.id(), 0);
             return None;
         }
         let Due { before, keep_bytes } = due;
@@ -167,7 +167,7 @@ impl Reconciler {
         }
         let removable = oldest.iter().take_while(|segment| backlog.holds(segment).is_none()).count();
         let held_bytes = oldest[removable..].iter().map(|segment| segment.bytes).sum();
-        if self.waits.hold_for_subscriptions(group.id(), held_bytes)
+        if self.retention_holds.hold_for_subscriptions(group.id(), held_bytes)
             && let Some(hold) = oldest.get(removable).and_then(|segment| backlog.holds(segment))
         {
             let (bytes, offset) = (held_bytes, hold.offset);
@@ -180,7 +180,7 @@ impl Reconciler {
     /// removed.
     fn limit_to_replicated(&self, group: &Group, due: Due, covered: Option<Offset>) -> Option<Due> {
         let Some(covered) = covered else {
-            self.waits.hold(group.id(), 0);
+            self.retention_holds.hold(group.id(), 0);
             return Some(due);
         };
         let is_full = self.parts.clocks.any_disk_full(group.members().0.into_values());
@@ -188,7 +188,7 @@ impl Reconciler {
             let wait_bytes_max = geo_hold::hold_limit(machine, self.storage.unshipped_bytes_max, is_full);
             geo_hold::decide(machine, due, covered, wait_bytes_max)
         })?;
-        if self.waits.hold(group.id(), decision.held_bytes) {
+        if self.retention_holds.hold(group.id(), decision.held_bytes) {
             let bytes = decision.held_bytes;
             tracing::warn!(group = %group.id(), bytes, %covered, "retention waits for another region");
         }
@@ -199,7 +199,7 @@ impl Reconciler {
         let Some(PartitionReply::BacklogTrimmed { dropped, .. }) = reply else { return };
         for lost in dropped {
             let (subscription, messages, ranges) = (lost.id, lost.messages, lost.ranges.as_slice());
-            self.waits.drop_backlog(group, messages);
+            self.retention_holds.drop_backlog(group, messages);
             tracing::warn!(%group, %subscription, messages, ?ranges, "backlog policy dropped unsettled messages");
         }
     }
@@ -219,7 +219,7 @@ impl Reconciler {
         };
         let from = covered.max(start);
         if from < now {
-            self.waits.give_up(group, OffsetRange::new(from, now));
+            self.retention_holds.give_up(group, OffsetRange::new(from, now));
             tracing::error!(%group, %from, to = %now, "retention removed messages that another region lacks");
         }
     }

@@ -102,7 +102,7 @@ impl Reconciler {
     /// The partitions led here that have subscriptions, or should have some.
     fn subscribed(&self) -> Vec<(Arc<Group>, Desired)> {
         let led: Vec<_> = self.registry.all().into_iter().filter(|group| group.is_leader()).collect();
-        let found = self.control.look(|machine| {
+        let found = self.control.with_state(|machine| {
             let desired =
                 led.into_iter().filter_map(|group| Desired::of(machine, group.id()).map(|of| (group, of)));
             desired.collect::<Vec<_>>()

@@ -26,7 +26,7 @@ pub async fn opening(requests: &mut Streaming<pb::AttachRequest>) -> Result<pb::
 
 /// Attaches the consumer. Requests and responses flow independently, so neither direction blocks the other.
 pub fn attach(
-    room: &Arc<DispatchRuntime>,
+    dispatch: &Arc<DispatchRuntime>,
     open: pb::AttachOpen,
     requests: Streaming<pb::AttachRequest>,
 ) -> Result<AttachStream, Status> {
@@ -37,7 +37,7 @@ pub fn attach(
         Failure::new(ErrorReason::Protocol, why)
     };
     let spec = AttachSpec::from_wire(open).ok_or_else(invalid)?;
-    let attached = room.attach(spec.attach());
+    let attached = dispatch.attach(spec.attach());
     tokio::spawn(forward_requests(attached.sender().clone(), requests));
     let answers = stream::unfold(attached, |mut attached| async move {
         let said = response(attached.next_response().await?);

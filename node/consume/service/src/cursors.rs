@@ -51,11 +51,11 @@ pub struct PartitionCursors {
     /// Connections to the other nodes.
     pub links: Arc<Links>,
     /// This node's dispatchers.
-    pub room: Arc<DispatchRuntime>,
+    pub dispatch: Arc<DispatchRuntime>,
     /// Tracks how long subscriptions have had no consumer.
-    pub watched: UnusedSince,
+    pub unused_since: UnusedSince,
     /// Reports the bytes that retention keeps for subscriptions.
-    pub waits: Arc<RetentionHolds>,
+    pub retention_holds: Arc<RetentionHolds>,
     /// The state of the links to other regions.
     pub active_links: watch::Receiver<Option<ActiveLinks>>,
 }
@@ -180,7 +180,7 @@ impl PartitionCursors {
 
     /// Names a subscription in a partition for an error message, by its id if this node does not know its name.
     fn label(&self, topic: &TopicName, partition: u32, id: SubscriptionId) -> String {
-        let name = self.routing.control.look(|machine| {
+        let name = self.routing.control.with_state(|machine| {
             machine.subscriptions_of(topic).find(|known| known.id == id).map(|known| known.name.clone())
         });
         partition_label(topic, partition, &name.flatten().unwrap_or_else(|| id.to_string()))
@@ -188,7 +188,7 @@ impl PartitionCursors {
 
     fn learn(&self, placement: &Placement, asked: NodeId, hint: Option<NodeId>) {
         match hint {
-            Some(leader) => self.routing.told(placement.group, leader),
+            Some(leader) => self.routing.set_leader_hint(placement.group, leader),
             None => self.routing.failed(placement.group, asked),
         }
     }
@@ -245,15 +245,15 @@ impl PartitionCursors {
             .view()
             .partition(|machine| machine.subscription(id).map(|view| status(own, machine, &view)));
         let Some(standing) = found.flatten() else { return Ok(None) };
-        let (of, presence) = ((group.id(), id), self.room.presence(group.id(), id));
-        let unused = self.watched.unused(of, group.positions().0, presence, Instant::now());
+        let (of, presence) = ((group.id(), id), self.dispatch.presence(group.id(), id));
+        let unused = self.unused_since.unused(of, group.positions().0, presence, Instant::now());
         let unused_ms = unused.as_millis() as u64;
         Ok(Some(SubscriptionStanding {
             consumers: presence.consumers as u64,
             unused_ms,
             backlog_bytes: before.map(|before| before.bytes),
             backlog_bytes_at_most: before.is_some_and(|before| before.at_most),
-            retention_held_bytes: self.waits.of(group.id()).held_for_subscriptions_bytes,
+            retention_held_bytes: self.retention_holds.of(group.id()).held_for_subscriptions_bytes,
             ..standing
         }))
     }
@@ -340,7 +340,7 @@ impl PartitionCursors {
             To::SkipMessages(messages) => {
                 let skipped = skip::skip(&group, id, *messages).await;
                 // Notify the dispatcher even if the outcome of the skip is unknown.
-                self.room.settled_elsewhere(group.id(), id).await;
+                self.dispatch.settled_elsewhere(group.id(), id).await;
                 skipped
             }
             To::TakeOverAbove(_) | To::Told(_) | To::Digest(_) => return self.share(&group, id, to).await,

@@ -61,7 +61,7 @@ pub struct DeadLetters {
     /// Publishes to the destination topics.
     pub publish: Publish,
     /// This node's dispatchers.
-    pub room: Arc<DispatchRuntime>,
+    pub dispatch: Arc<DispatchRuntime>,
     /// This node's replicas.
     pub registry: Arc<Replicas>,
     /// The control plane, which resolves destinations.
@@ -92,7 +92,7 @@ impl Outbox {
 
 impl DeadLetters {
     /// Runs the task forever.
-    pub async fn keep(self) {
+    pub async fn run(self) {
         let (mut unattended, mut swept_at) = (Unattended::new(), Instant::now());
         loop {
             if !self.move_due().await {
@@ -133,7 +133,7 @@ impl DeadLetters {
 
     /// Names a subscription in a partition for a log line, by ids if this node does not know the names.
     fn label(&self, group: GroupId, id: SubscriptionId) -> String {
-        let label = self.control.look(|machine| {
+        let label = self.control.with_state(|machine| {
             let (topic, partition) = machine.group(group)?;
             let subscription = machine.subscriptions_of(&topic.name).find(|known| known.id == id)?;
             Some(partition_label(&topic.name, partition, &subscription.name))
@@ -165,7 +165,7 @@ impl DeadLetters {
     }
 
     async fn drain(&self, outbox: &Outbox) -> Result<(), Failure> {
-        let Some(route) = self.control.look(|machine| route(machine, outbox)).flatten() else {
+        let Some(route) = self.control.with_state(|machine| route(machine, outbox)).flatten() else {
             return self.redirect(outbox).await;
         };
         if outbox.places.is_empty() {
@@ -226,7 +226,7 @@ impl DeadLetters {
         let first = letters.next().ok_or_else(|| unbuildable(&BatchError::Empty))?;
         let first =
             DeadLetterMessage::read(outbox, route, *first).await.map_err(|error| unreadable(&error))?;
-        let regions = self.control.look(|machine| allowed_regions(machine, &route.to, &first.regions));
+        let regions = self.control.with_state(|machine| allowed_regions(machine, &route.to, &first.regions));
         let regions = regions.ok_or_else(|| {
             Failure::new(ErrorReason::Unavailable, "this node does not know the cluster yet")
         })?;

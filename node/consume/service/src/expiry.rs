@@ -35,9 +35,9 @@ pub struct Expiry {
     /// This node's replicas.
     pub registry: Arc<Replicas>,
     /// This node's dispatchers.
-    pub room: Arc<DispatchRuntime>,
+    pub dispatch: Arc<DispatchRuntime>,
     /// Reports the partitions in which retention waits for subscriptions.
-    pub waits: Arc<RetentionHolds>,
+    pub retention_holds: Arc<RetentionHolds>,
 }
 
 /// How far a subscription's backlog has been scanned.
@@ -133,14 +133,14 @@ impl BatchTimes {
 
 impl Expiry {
     /// Runs the task forever.
-    pub async fn keep(self) {
+    pub async fn run(self) {
         let mut progress = BTreeMap::new();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let mut seen = BTreeMap::new();
             for group in self.registry.all().into_iter().filter(|group| group.is_leader()) {
                 // Without consumers, expiry matters only where it blocks retention.
-                if self.waits.of(group.id()).held_for_subscriptions_bytes > 0 {
+                if self.retention_holds.of(group.id()).held_for_subscriptions_bytes > 0 {
                     self.scan(&group, &progress, &mut seen).await;
                 }
             }
@@ -170,13 +170,13 @@ impl Expiry {
         });
         for pending in pending.unwrap_or_default() {
             let key = (group.id(), pending.id);
-            if self.room.presence(group.id(), pending.id).consumers > 0 {
+            if self.dispatch.presence(group.id(), pending.id).consumers > 0 {
                 continue;
             }
             let known = before.get(&key).copied().unwrap_or_default();
             let settled = settle_expired(group, &pending, known, now).await;
             if settled.as_ref().is_some_and(|(_, any)| *any) {
-                self.room.settled_elsewhere(group.id(), pending.id).await;
+                self.dispatch.settled_elsewhere(group.id(), pending.id).await;
             }
             seen.insert(key, settled.map_or(known, |(progress, _)| progress));
         }

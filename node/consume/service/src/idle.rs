@@ -93,14 +93,14 @@ fn candidates(machine: &ControlMachine) -> Vec<Candidate> {
 
 impl IdleSubscriptions {
     /// Runs the task forever.
-    pub async fn keep(self) {
+    pub async fn run(self) {
         let mut after = SubscriptionId(0);
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             if !self.control.is_leader() {
                 continue;
             }
-            let found = self.control.look(candidates).unwrap_or_default();
+            let found = self.control.with_state(candidates).unwrap_or_default();
             for candidate in next_round(found, after) {
                 after = candidate.subscription.id;
                 self.check(candidate).await;

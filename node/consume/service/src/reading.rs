@@ -31,7 +31,7 @@ pub struct Reading {
 /// The state of a read stream between two pages.
 struct ReadStream {
     reading: Reading,
-    pages: ReadBudget,
+    read_budget: ReadBudget,
     held: Option<OwnedSemaphorePermit>,
     /// The reader has been told that it reached the end of the log.
     at_end: bool,
@@ -42,9 +42,9 @@ impl Reading {
     /// Returns a stream that reads a page whenever it is polled. Dropping it stops the read.
     pub fn stream(
         self,
-        pages: ReadBudget,
+        read_budget: ReadBudget,
     ) -> impl Stream<Item = Result<ReadResponse, Status>> + Send + 'static {
-        let begun = ReadStream { reading: self, pages, held: None, at_end: false, over: false };
+        let begun = ReadStream { reading: self, read_budget, held: None, at_end: false, over: false };
         stream::unfold(begun, ReadStream::next)
     }
 
@@ -80,11 +80,11 @@ impl ReadStream {
 
     async fn page(&mut self) -> Result<ReadResponse, Status> {
         let largest = if self.reading.answers.decode { RPC_BYTES_MAX } else { BATCH_BYTES_MAX };
-        let mut room = self.pages.room(largest).await?;
+        let mut permit = self.read_budget.reserve(largest).await?;
         let response = self.reading.page().await?;
-        let surplus = room.num_permits().saturating_sub(budget::needed(&response));
-        drop(room.split(surplus));
-        self.held = Some(room);
+        let surplus = permit.num_permits().saturating_sub(budget::needed(&response));
+        drop(permit.split(surplus));
+        self.held = Some(permit);
         Ok(response)
     }
 }

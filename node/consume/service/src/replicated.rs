@@ -41,7 +41,7 @@ pub struct SharedSubscriptions {
 impl AckSource for SharedSubscriptions {
     fn shared(&self, partition: &LedPartition) -> Vec<SharedSubscriptionState> {
         let topic = &partition.place.topic;
-        let known = self.control.look(|machine| {
+        let known = self.control.with_state(|machine| {
             let shared = machine.subscriptions_of(topic).filter_map(|known| {
                 let birth = machine.subscription_birth(topic, &known.name)?.clone();
                 let settings = subscription_settings_to_wire(&known.settings, true).encode_to_vec();
@@ -65,7 +65,7 @@ impl AckSource for SharedSubscriptions {
     fn ended(&self, of: &SharedSubscriptionKey) {
         let (control, of) = (Arc::clone(&self.control), of.clone());
         tokio::spawn(async move {
-            let known = control.look(|machine| version(machine, &of)).flatten();
+            let known = control.with_state(|machine| version(machine, &of)).flatten();
             if let Some(version) = known {
                 let (topic, subscription) = (&of.place.topic, &of.subscription);
                 tracing::info!(%topic, subscription, "deleting a subscription that another region deleted");
@@ -148,7 +148,7 @@ impl SharedSubscriptions {
         let SharedSubscriptionKey { place, subscription, birth } = &of;
         let found = self
             .control
-            .look(|machine| known(machine, (&place.topic, claim.as_ref()), subscription, birth))?;
+            .with_state(|machine| known(machine, (&place.topic, claim.as_ref()), subscription, birth))?;
         match found {
             LocalMatch::Ended => Some(AckReplyKind::Deleted),
             LocalMatch::NoTopic => None,

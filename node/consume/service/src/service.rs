@@ -43,11 +43,11 @@ const WAIT_MIN: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub struct Subscribe {
     /// Connects consumers to partition leaders.
-    pub ways: PartitionChannels,
+    pub channels: PartitionChannels,
     /// This node's pulls with unsettled messages.
     pub pullers: Pullers,
     /// The node's memory budget for responses that clients have not taken yet.
-    pub pages: ReadBudget,
+    pub read_budget: ReadBudget,
     /// Queries subscription state at partition leaders.
     pub cursors: Arc<PartitionCursors>,
 }
@@ -108,7 +108,7 @@ impl Subscribe {
             false => None,
         };
         Ok(Consumer {
-            ways: self.ways.clone(),
+            channels: self.channels.clone(),
             topics: Selection::parse(&open.topics)?,
             subscription: open.subscription,
             id,
@@ -126,9 +126,9 @@ impl Subscribe {
 impl Subscribe {
     /// Looks up the current incarnation of a subscription, and its kind.
     pub async fn find(&self, topic: &TopicName, name: &str) -> Result<(Scope, SubscriptionKind), Failure> {
-        let control = &self.ways.routing.control;
+        let control = &self.channels.routing.control;
         let look = || {
-            control.look(|machine| {
+            control.with_state(|machine| {
                 let (known, first) =
                     (machine.subscription(topic, name)?, machine.topic(topic)?.partitions.first()?);
                 Some((Scope { topic: first.log, subscription: known.id }, known.settings.rules.kind))
@@ -157,7 +157,7 @@ impl Subscribe {
             return Err(Failure::new(ErrorReason::OtherKind, why));
         }
         let consumer = Consumer {
-            ways: self.ways.clone(),
+            channels: self.channels.clone(),
             topics: Selection::parse(&[topic.resource()])?,
             subscription: request.subscription.clone(),
             id: fresh_id(),
@@ -194,7 +194,7 @@ impl SubscribeService for Subscribe {
         };
         let first = (open.credit_messages, open.credit_bytes);
         let consumer = self.consumer(open)?;
-        let (answers, answered) = outgoing(self.pages.clone(), ANSWERS);
+        let (answers, answered) = outgoing(self.read_budget.clone(), ANSWERS);
         let opened = SubscribeOpened {
             consumer_id: consumer.id.0.to_vec().into(),
             silence_ms_max: SILENCE_MAX.as_millis() as u64,
@@ -215,8 +215,9 @@ impl SubscribeService for Subscribe {
         let (scope, consumer) = self.puller(&request).await?;
         let messages_max = request.messages_max.clamp(1, MESSAGES_MAX);
         let wait = Duration::from_millis(request.wait_ms_max).clamp(WAIT_MIN, WAIT_MAX);
-        let node = self.ways.links.own();
-        let messages = self.pullers.pull((node, scope), consumer, &self.pages, (messages_max, wait)).await?;
+        let node = self.channels.links.own();
+        let messages =
+            self.pullers.pull((node, scope), consumer, &self.read_budget, (messages_max, wait)).await?;
         Ok(Response::new(PullResponse { messages }))
     }
 

@@ -50,7 +50,7 @@ impl RequestLimiter {
     }
 
     /// Creates the limiter of a separate admin listener. Admin requests are small, so its byte budget is one RPC.
-    pub fn of_operators(limits: &LimitsConfig) -> Self {
+    pub fn for_admin(limits: &LimitsConfig) -> Self {
         Self { bytes: Arc::new(Semaphore::new(RPC_BYTES_MAX)), ..Self::new(limits) }
     }
 

@@ -50,7 +50,7 @@ impl Admin {
     async fn look_now<R>(&self, look: impl FnOnce(&ControlMachine) -> R) -> Result<(R, u64), Failure> {
         self.control.linearizable(CONTROL_TIMEOUT).await.map_err(|error| of_control(&error))?;
         // More entries may have been applied since the wait, so take the index from the state that is read.
-        self.look(|machine| (look(machine), machine.last_applied().index))
+        self.with_state(|machine| (look(machine), machine.last_applied().index))
     }
 
     /// Drains a node or returns it to service, unless it is draining already. Returns the control index of that state.
@@ -72,12 +72,12 @@ impl Admin {
         Err(Failure::new(ErrorReason::Conflict, why))
     }
 
-    fn look<R>(&self, look: impl FnOnce(&ControlMachine) -> R) -> Result<R, Failure> {
+    fn with_state<R>(&self, read: impl FnOnce(&ControlMachine) -> R) -> Result<R, Failure> {
         let not_ready = || {
             let why = format!("node {} has not loaded the cluster metadata yet", self.routing.own.0);
             Failure::new(ErrorReason::Unavailable, why)
         };
-        self.control.look(look).ok_or_else(not_ready)
+        self.control.with_state(read).ok_or_else(not_ready)
     }
 }
 

@@ -6,7 +6,7 @@ use meridian_proto::v1::{ErrorReason, Failure};
 
 /// Names a group's partition and topic, or only the group if the control state does not have it.
 pub(super) fn partition_name(routing: &Routing, group: GroupId) -> String {
-    let name = routing.control.look(|machine| {
+    let name = routing.control.with_state(|machine| {
         machine
             .group(group)
             .map(|(topic, partition)| format!("partition {partition} of topic {}", topic.name))

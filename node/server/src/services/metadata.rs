@@ -22,7 +22,7 @@ pub(crate) struct Metadata {
 
 impl Metadata {
     fn find(&self, name: &TopicName) -> Result<(Option<Topic>, Vec<NodeLocation>), Failure> {
-        let found = self.routing.control.look(|machine| {
+        let found = self.routing.control.with_state(|machine| {
             let nodes = machine.nodes().map(|record| NodeLocation {
                 node: record.node.0,
                 address: record.addresses.client.clone(),

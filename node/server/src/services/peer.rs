@@ -36,7 +36,7 @@ pub(crate) struct Peer {
     pub(crate) producers: Arc<Producers>,
     pub(crate) registry: Arc<Replicas>,
     pub(crate) cursors: Arc<PartitionCursors>,
-    pub(crate) room: Arc<DispatchRuntime>,
+    pub(crate) dispatch: Arc<DispatchRuntime>,
 }
 
 impl Peer {
@@ -52,13 +52,14 @@ impl Peer {
     /// The members' addresses as this node uses them, which may be newer than the registered ones.
     fn addresses(&self) -> BTreeMap<u64, String> {
         let in_use = |node: NodeId| Some((node.0, self.links.addresses().get(node)?));
-        let known =
-            self.control.look(|machine| machine.nodes().filter_map(|record| in_use(record.node)).collect());
+        let known = self
+            .control
+            .with_state(|machine| machine.nodes().filter_map(|record| in_use(record.node)).collect());
         known.unwrap_or_default()
     }
 
     fn held_by(&self, node: NodeId) -> Vec<u64> {
-        let held = self.control.look(|machine| machine.held_by(node).map(|group| group.0).collect());
+        let held = self.control.with_state(|machine| machine.held_by(node).map(|group| group.0).collect());
         held.unwrap_or_default()
     }
 }
@@ -76,7 +77,7 @@ impl PeerService for Peer {
         let mut requests = request.into_inner();
         let open = attach::opening(&mut requests).await?;
         peer.check(open.from_node)?;
-        Ok(Response::new(attach::attach(&self.room, open, requests)?))
+        Ok(Response::new(attach::attach(&self.dispatch, open, requests)?))
     }
 
     async fn exchange(

@@ -31,7 +31,7 @@ pub(crate) struct Read {
     pub(crate) registry: Arc<Replicas>,
     pub(crate) routing: Arc<Routing>,
     pub(crate) forwarder: Arc<Forwarder>,
-    pub(crate) pages: ReadBudget,
+    pub(crate) read_budget: ReadBudget,
 }
 
 /// The error reason for a read whose target node is unreachable.
@@ -124,7 +124,7 @@ impl ReadService for Read {
                     answer.map_err(|status| of_read_at(node, reason, status))
                 };
                 let answer = self.call_node((group, node), request.replica_node, read).await?;
-                return Ok(Response::new(Box::pin(self.pages.clone().passed_on(answer.into_inner()))));
+                return Ok(Response::new(Box::pin(self.read_budget.clone().passed_on(answer.into_inner()))));
             }
         };
         if request.replica_node.is_none() {
@@ -140,7 +140,7 @@ impl ReadService for Read {
             left: (request.messages_max > 0).then_some(request.messages_max),
         };
         let reading = Reading { session, answers, follow: request.follow };
-        Ok(Response::new(Box::pin(reading.stream(self.pages.clone()))))
+        Ok(Response::new(Box::pin(reading.stream(self.read_budget.clone()))))
     }
 
     async fn get_log(&self, request: Request<GetLogRequest>) -> Result<Response<GetLogResponse>, Status> {

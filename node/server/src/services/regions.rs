@@ -74,8 +74,10 @@ impl RegionsHandler {
         await_partition(&self.routing, topic, 0).await?;
         // The topic exists if its partition 0 does.
         self.routing.placement(topic, 0).map_err(|error| of_route(&error))?;
-        let count =
-            self.routing.control.look(|machine| machine.topic(topic).map(|found| found.partitions.len()));
+        let count = self
+            .routing
+            .control
+            .with_state(|machine| machine.topic(topic).map(|found| found.partitions.len()));
         Ok(count.flatten().unwrap_or(0) as u32)
     }
 }

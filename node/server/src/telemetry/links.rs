@@ -53,7 +53,7 @@ pub(super) fn register(metrics: &mut Metrics, links: &ActiveLinks) {
         Family::<ByRegion, Gauge>::default(),
     );
     let logs = LagGauges::default();
-    for status in links.exits.status() {
+    for status in links.senders.status() {
         let region = status.region.to_string();
         let state = state_name(status.state).to_owned();
         states.get_or_create(&ByLink { region: region.clone(), state }).set(1);
@@ -74,7 +74,7 @@ pub(super) fn register(metrics: &mut Metrics, links: &ActiveLinks) {
         bytes,
     );
     logs.register(metrics);
-    register_receiver(metrics, &links.entry.counts());
+    register_receiver(metrics, &links.receiver.counts());
 }
 
 #[derive(Default)]

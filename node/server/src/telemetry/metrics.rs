@@ -48,7 +48,7 @@ pub struct Source {
     /// The results of comparing state digests with other nodes.
     pub comparison: Arc<Comparison>,
     /// The data that retention holds back for other regions and for subscriptions.
-    pub waits: Arc<RetentionHolds>,
+    pub retention_holds: Arc<RetentionHolds>,
     /// The links to other regions, once they have started.
     pub(crate) links: watch::Receiver<Option<ActiveLinks>>,
 }
@@ -125,7 +125,7 @@ impl Source {
             (Family::<GroupLabel, Gauge>::default(), Family::<GroupLabel, Counter>::default());
         let (waiting, dropped) =
             (Family::<GroupLabel, Gauge>::default(), Family::<GroupLabel, Counter>::default());
-        for (GroupId(group), waited) in self.waits.all() {
+        for (GroupId(group), waited) in self.retention_holds.all() {
             held.get_or_create(&GroupLabel { group }).set(waited.held_bytes as i64);
             given_up.get_or_create(&GroupLabel { group }).inc_by(waited.given_up_messages);
             waiting.get_or_create(&GroupLabel { group }).set(waited.held_for_subscriptions_bytes as i64);

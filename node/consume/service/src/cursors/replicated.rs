@@ -149,7 +149,7 @@ impl PartitionCursors {
                 {
                     let why =
                         "the region acks messages that this partition never sent; run `meridian geo audit`";
-                    work.entry.refused(&told.epoch.region, &place, ACKS_NEVER_SENT, &why);
+                    work.receiver.refused(&told.epoch.region, &place, ACKS_NEVER_SENT, &why);
                 }
                 new
             }
@@ -185,7 +185,7 @@ impl PartitionCursors {
     }
 
     fn place(&self, group: GroupId) -> Option<PartitionName> {
-        let place = self.routing.control.look(|machine| {
+        let place = self.routing.control.with_state(|machine| {
             let (topic, partition) = machine.group(group)?;
             Some(PartitionName { topic: topic.name.clone(), partition })
         });

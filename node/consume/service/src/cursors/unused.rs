@@ -31,11 +31,11 @@ impl UnusedSince {
         presence: ConsumerPresence,
         now: Instant,
     ) -> Duration {
-        let mut watched = self.0.lock();
-        if watched.len() >= WATCHED_MAX && !watched.contains_key(&of) {
-            watched.clear();
+        let mut unused_since = self.0.lock();
+        if unused_since.len() >= WATCHED_MAX && !unused_since.contains_key(&of) {
+            unused_since.clear();
         }
-        let since = watched.entry(of).or_insert(Since { term, at: now });
+        let since = unused_since.entry(of).or_insert(Since { term, at: now });
         if since.term != term {
             *since = Since { term, at: now };
         }
@@ -59,8 +59,8 @@ mod tests {
 
     #[test]
     fn idle_time_counts_from_first_query_or_last_consumer() {
-        let (watched, begun) = (UnusedSince::default(), Instant::now());
-        let unused = |at: u64, presence| watched.unused(OF, 1, presence, begun + seconds(at));
+        let (unused_since, begun) = (UnusedSince::default(), Instant::now());
+        let unused = |at: u64, presence| unused_since.unused(OF, 1, presence, begun + seconds(at));
         assert_eq!(unused(100, NOBODY), Duration::ZERO, "earlier consumers are unknown");
         assert_eq!(unused(160, NOBODY), seconds(60));
         let there = ConsumerPresence { consumers: 2, last: Some(begun + seconds(165)) };
@@ -70,13 +70,13 @@ mod tests {
 
     #[test]
     fn idle_time_restarts_in_a_new_term() {
-        let (watched, begun) = (UnusedSince::default(), Instant::now());
-        assert_eq!(watched.unused(OF, 1, NOBODY, begun), Duration::ZERO);
+        let (unused_since, begun) = (UnusedSince::default(), Instant::now());
+        assert_eq!(unused_since.unused(OF, 1, NOBODY, begun), Duration::ZERO);
         assert_eq!(
-            watched.unused(OF, 2, NOBODY, begun + seconds(50)),
+            unused_since.unused(OF, 2, NOBODY, begun + seconds(50)),
             Duration::ZERO,
             "others led meanwhile"
         );
-        assert_eq!(watched.unused(OF, 2, NOBODY, begun + seconds(59)), seconds(9));
+        assert_eq!(unused_since.unused(OF, 2, NOBODY, begun + seconds(59)), seconds(9));
     }
 }

@@ -35,7 +35,7 @@ impl DeadLetters {
             for id in ids.unwrap_or_default() {
                 let is_active =
                     matches!(group.partition().active_region(id), None | Some(ActiveRegion::Here));
-                if is_active && self.room.presence(group.id(), id).consumers == 0 {
+                if is_active && self.dispatch.presence(group.id(), id).consumers == 0 {
                     found.push((Arc::clone(&group), id));
                 }
             }
@@ -49,7 +49,7 @@ impl DeadLetters {
     }
 
     async fn dead_letter_exhausted(&self, group: Arc<Group>, id: SubscriptionId) {
-        let to = self.control.look(|machine| current_destination(machine, group.id(), id)).flatten();
+        let to = self.control.with_state(|machine| current_destination(machine, group.id(), id)).flatten();
         let part = to.and_then(|to| group.view().partition(|machine| settlement(machine, id, to))).flatten();
         let Some(part) = part else { return };
         let settle = SubscriptionCommand::Settle { stamp: group.stamp(), parts: vec![part] };
@@ -57,7 +57,7 @@ impl DeadLetters {
             let (source, why) = (self.label(group.id(), id), failure.message);
             tracing::debug!(source, why, "failed to dead-letter messages that have used up their attempts");
         }
-        self.room.settled_elsewhere(group.id(), id).await;
+        self.dispatch.settled_elsewhere(group.id(), id).await;
     }
 }
 

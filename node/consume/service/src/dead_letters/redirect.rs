@@ -27,7 +27,7 @@ impl DeadLetters {
             SubscriptionCommand::Redirect { stamp: group.stamp(), id, from: outbox.destination, to };
         let proposed = propose(group, redirect).await;
         // The dispatcher counts destinations against their limit, and must recount.
-        self.room.settled_elsewhere(group.id(), id).await;
+        self.dispatch.settled_elsewhere(group.id(), id).await;
         proposed
     }
 
@@ -41,8 +41,10 @@ impl DeadLetters {
                 waits("the destination topic was deleted; recreate it or set another in the subscription")
             })
         };
-        let to =
-            self.control.look(look).ok_or_else(|| waits("this node does not know the cluster yet"))??;
+        let to = self
+            .control
+            .with_state(look)
+            .ok_or_else(|| waits("this node does not know the cluster yet"))??;
         match self.control.feature_level().allows(Feature::DeadLetterRedirect) {
             true => Ok(to),
             false => {

@@ -30,6 +30,6 @@ pub(crate) fn current_destination(
 
 impl DeadLetterResolver for ControlStateResolver {
     fn destination(&self, group: GroupId, subscription: SubscriptionId) -> Option<LogId> {
-        self.control.look(|machine| current_destination(machine, group, subscription)).flatten()
+        self.control.with_state(|machine| current_destination(machine, group, subscription)).flatten()
     }
 }

@@ -56,7 +56,7 @@ impl Pullers {
         &self,
         (node, scope): (NodeId, Scope),
         consumer: Consumer,
-        pages: &ReadBudget,
+        read_budget: &ReadBudget,
         (messages_max, wait): (u32, Duration),
     ) -> Result<Vec<PulledMessage>, Status> {
         if self.live.lock().len() >= PULLERS_MAX {
@@ -68,7 +68,7 @@ impl Pullers {
         }
         let id = consumer.id;
         let (requests, asked) = mpsc::channel(QUEUE);
-        let (answers, answered) = outgoing(pages.clone(), QUEUE);
+        let (answers, answered) = outgoing(read_budget.clone(), QUEUE);
         let credit = (u64::from(messages_max), RESPONSE_BYTES_MAX as u64);
         let mut session = ConsumerSession::new(consumer, credit, answers)?;
         let reconciler = session.reconciler();

@@ -83,13 +83,13 @@ impl SettleCall<'_> {
         if !ids.iter().flatten().any(|id| id.is_outside(scope)) {
             return Ok(Some((topic, scope)));
         }
-        catch_up(&self.service.ways.routing.control).await?;
+        catch_up(&self.service.channels.routing.control).await?;
         let (scope, _) = self.service.find(&topic, &self.subscription).await?;
         Ok(Some((topic, scope)))
     }
 
     async fn at_node(&self, node: NodeId, named: Option<&Named>, ids: Vec<AckId>) -> Refused {
-        let refused: Refused = if node == self.service.ways.links.own() {
+        let refused: Refused = if node == self.service.channels.links.own() {
             let operations = ids.iter().map(|id| self.service.pullers.apply(self.verdict, *id));
             let outcomes = join_all(operations).await;
             ids.into_iter().zip(outcomes).filter_map(|(id, outcome)| Some((id, outcome.err()?))).collect()
@@ -119,7 +119,7 @@ impl SettleCall<'_> {
             };
             Failure::new(ErrorReason::Unavailable, why)
         };
-        let channel = self.service.ways.links.channel(node).ok().filter(|_| self.may_forward);
+        let channel = self.service.channels.links.channel(node).ok().filter(|_| self.may_forward);
         let mut client = SubscribeServiceClient::new(channel.ok_or_else(unreachable)?);
         let (topic, subscription) = (self.topic.clone(), self.subscription.clone());
         let (verdict, ack_ids) = (self.verdict, ids.iter().map(AckId::encode).collect());

@@ -17,26 +17,26 @@ const COPIES: usize = 2;
 /// The memory budget shared by all readers and consumers of a node.
 #[derive(Clone)]
 pub struct ReadBudget {
-    room: Arc<Semaphore>,
+    semaphore: Arc<Semaphore>,
     bytes_max: usize,
 }
 
 impl ReadBudget {
     /// Creates a budget of `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
-        Self { room: Arc::new(Semaphore::new(bytes_max)), bytes_max }
+        Self { semaphore: Arc::new(Semaphore::new(bytes_max)), bytes_max }
     }
 
     /// Reserves memory for a page of up to `bytes` bytes. The caller should release any surplus. Fails with `THROTTLED`
     /// if the budget stays exhausted.
-    pub async fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
+    pub async fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
         let needed = counted((COPIES * bytes).min(self.bytes_max));
-        if let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(needed) {
-            return Ok(room);
+        if let Ok(permit) = Arc::clone(&self.semaphore).try_acquire_many_owned(needed) {
+            return Ok(permit);
         }
-        let room = Arc::clone(&self.room).acquire_many_owned(needed);
-        match tokio::time::timeout(ROOM_MAX, room).await {
-            Ok(Ok(room)) => Ok(room),
+        let permit = Arc::clone(&self.semaphore).acquire_many_owned(needed);
+        match tokio::time::timeout(ROOM_MAX, permit).await {
+            Ok(Ok(permit)) => Ok(permit),
             _ => Err(full()),
         }
     }
@@ -56,8 +56,8 @@ impl ReadBudget {
             let mut page = pages.next().await?;
             let mut held = None;
             if let Ok(read) = &page {
-                match budget.room(bytes_of(read)).await {
-                    Ok(room) => held = Some(room),
+                match budget.reserve(bytes_of(read)).await {
+                    Ok(permit) => held = Some(permit),
                     Err(failure) => page = Err(failure.into()),
                 }
             }

@@ -50,13 +50,13 @@ pub struct PartitionChannels {
     /// Finds partition leaders.
     pub routing: Arc<Routing>,
     /// The dispatchers of the partitions led here.
-    pub room: Arc<DispatchRuntime>,
+    pub dispatch: Arc<DispatchRuntime>,
     /// Connections to the other nodes.
     pub links: Arc<Links>,
 }
 
 pub(super) struct Attachment {
-    pub(super) ways: PartitionChannels,
+    pub(super) channels: PartitionChannels,
     pub(super) topic: TopicName,
     pub(super) partition: u32,
     pub(super) spec: AttachSpec,
@@ -81,8 +81,8 @@ impl Attachment {
     }
 
     fn is_gone(&self, node: NodeId) -> bool {
-        let signs = &self.ways.routing.signs;
-        signs.is_lost(node) && !signs.is_there(node, GONE_AFTER)
+        let failure_detector = &self.channels.routing.failure_detector;
+        failure_detector.is_lost(node) && !failure_detector.is_there(node, GONE_AFTER)
     }
 
     async fn report(&self, event: AttachmentEvent) -> bool {
@@ -93,12 +93,12 @@ impl Attachment {
     }
 
     async fn find(&self) -> Option<Channel> {
-        let PartitionChannels { routing, room, links } = &self.ways;
+        let PartitionChannels { routing, dispatch, links } = &self.channels;
         let placement = routing.placement(&self.topic, self.partition).ok()?;
         match routing.leader_of(&placement) {
-            Leader::Here => Some(Channel::local(room, self.spec.clone())),
+            Leader::Here => Some(Channel::local(dispatch, self.spec.clone())),
             Leader::Elsewhere(node) => {
-                let replica = if self.reads { room.local_replica(placement.group) } else { None };
+                let replica = if self.reads { dispatch.local_replica(placement.group) } else { None };
                 let channel = Channel::remote(links, node, &self.spec, replica).await;
                 if channel.is_none() {
                     routing.failed(placement.group, node);
@@ -149,7 +149,7 @@ impl Attachment {
             && let Some(node) = channel.node()
         {
             // The channel closed without a response, so that node is probably not the leader.
-            self.ways.routing.failed(self.spec.group, node);
+            self.channels.routing.failed(self.spec.group, node);
         }
         read_failed
     }

@@ -139,8 +139,8 @@ pub(crate) fn consumer_id(bytes: &[u8]) -> Option<ConsumerId> {
 
 impl Channel {
     /// Opens a channel to this node's dispatch runtime.
-    pub(super) fn local(room: &Arc<DispatchRuntime>, spec: AttachSpec) -> Self {
-        Channel::Local(room.attach(spec.attach()))
+    pub(super) fn local(dispatch: &Arc<DispatchRuntime>, spec: AttachSpec) -> Self {
+        Channel::Local(dispatch.attach(spec.attach()))
     }
 
     /// Opens a channel to another node, which sends only positions if there is a local `replica` to read from. Returns

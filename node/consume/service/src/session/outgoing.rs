@@ -29,26 +29,26 @@ pub enum SendError {
 /// The sending half of a consumer's response queue.
 pub struct ResponseSender {
     consumer: mpsc::Sender<Sent>,
-    pages: ReadBudget,
+    read_budget: ReadBudget,
 }
 
 /// The receiving half of a consumer's response queue.
 pub struct ResponseReceiver(mpsc::Receiver<Sent>);
 
 /// Creates a queue that holds up to `answers` responses.
-pub fn outgoing(pages: ReadBudget, answers: usize) -> (ResponseSender, ResponseReceiver) {
+pub fn outgoing(read_budget: ReadBudget, answers: usize) -> (ResponseSender, ResponseReceiver) {
     let (consumer, answered) = mpsc::channel(answers);
-    (ResponseSender { consumer, pages }, ResponseReceiver(answered))
+    (ResponseSender { consumer, read_budget }, ResponseReceiver(answered))
 }
 
 impl ResponseSender {
     /// Waits for budget and queue space, then queues the response. Cancel safe: it is queued whole or not at all.
     pub async fn send(&self, answer: Response) -> Result<(), SendError> {
-        let room = match bytes_of(&answer) {
+        let permit = match bytes_of(&answer) {
             0 => None,
-            bytes => Some(self.pages.room(bytes).await.map_err(SendError::BudgetExhausted)?),
+            bytes => Some(self.read_budget.reserve(bytes).await.map_err(SendError::BudgetExhausted)?),
         };
-        self.put((Ok(response(answer)), room)).await
+        self.put((Ok(response(answer)), permit)).await
     }
 
     /// Ends the stream with a failure.
@@ -80,8 +80,8 @@ impl ResponseReceiver {
     pub(crate) fn into_stream(self) -> impl Stream<Item = Answer> + Send + 'static {
         stream::unfold((self, None), |(mut answered, before)| async move {
             drop::<Option<OwnedSemaphorePermit>>(before);
-            let (answer, room) = answered.0.recv().await?;
-            Some((answer, (answered, room)))
+            let (answer, permit) = answered.0.recv().await?;
+            Some((answer, (answered, permit)))
         })
     }
 }
@@ -109,9 +109,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn queued_responses_exhaust_budget_and_throttle_other_consumers() {
-        let pages = ReadBudget::new(10_000);
-        let (slow, untaken) = outgoing(pages.clone(), 8);
-        let (other, taken) = outgoing(pages, 8);
+        let read_budget = ReadBudget::new(10_000);
+        let (slow, untaken) = outgoing(read_budget.clone(), 8);
+        let (other, taken) = outgoing(read_budget, 8);
         for _ in 0..2 {
             slow.send(delivered(2_000)).await.expect("there is room");
         }

@@ -38,7 +38,7 @@ pub(crate) type KeptRanges = BTreeMap<u32, Vec<DeliveredRange>>;
 
 /// A consumer's validated parameters.
 pub(crate) struct Consumer {
-    pub(crate) ways: PartitionChannels,
+    pub(crate) channels: PartitionChannels,
     pub(crate) topics: Selection,
     pub(crate) subscription: String,
     pub(crate) id: ConsumerId,
@@ -235,7 +235,7 @@ impl Sources {
                 places_only: false,
             };
             let part = Attachment {
-                ways: self.consumer.ways.clone(),
+                channels: self.consumer.channels.clone(),
                 topic: source.topic.clone(),
                 partition: source.partition,
                 spec,

@@ -60,7 +60,7 @@ impl Admin {
         (tenant, namespace): &(String, String),
         control_index: u64,
     ) -> Result<pb::SetNamespacePolicyResponse, Failure> {
-        let policy = Some(self.look(|machine| to_wire(machine, tenant, namespace))?);
+        let policy = Some(self.with_state(|machine| to_wire(machine, tenant, namespace))?);
         Ok(pb::SetNamespacePolicyResponse { policy, control_index })
     }
 

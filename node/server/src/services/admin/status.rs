@@ -13,7 +13,7 @@ impl Admin {
     pub(super) fn status(&self, groups: bool) -> pb::GetClusterResponse {
         let clocks = &self.routing.clocks;
         let own = self.routing.own;
-        let known = self.control.look(|machine| {
+        let known = self.control.with_state(|machine| {
             let board = machine.board();
             let leads = |node| {
                 let led = board.iter().filter(|placed| self.leads(placed.group) == Some(node));
@@ -65,19 +65,19 @@ impl Admin {
             return here.iter().filter(|group| group.is_leader()).count() as u64;
         }
         // A fenced node leads nothing in this cluster, whatever it reports and even where it is the preferred leader.
-        if self.control.look(|machine| machine.is_fenced(node)) == Some(true) {
+        if self.control.with_state(|machine| machine.is_fenced(node)) == Some(true) {
             return 0;
         }
         if let Ok(answer) = self.prober.ask(node).await {
             return answer.leads;
         }
-        let board = self.control.look(|machine| machine.board()).unwrap_or_default();
+        let board = self.control.with_state(|machine| machine.board()).unwrap_or_default();
         let led = |placed: &&PartitionPlacement| self.leads(placed.group).unwrap_or(placed.leader) == node;
         board.iter().filter(led).count() as u64
     }
 
     fn group(&self, group: &Group) -> pb::GroupStatus {
-        let named = self.control.look(|machine| {
+        let named = self.control.with_state(|machine| {
             machine.group(group.id()).map(|(topic, partition)| (topic.name.resource(), partition))
         });
         let (topic, partition) = named.flatten().unwrap_or_default();

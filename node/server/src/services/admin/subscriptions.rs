@@ -59,7 +59,7 @@ impl Subscriptions {
         let (begin, settings) = (begin_at(request.start), subscription_settings(request.settings)?);
         if let BeginAt::Offset(_) = begin {
             let partitions =
-                self.admin.look(|machine| machine.topic(&topic).map(|topic| topic.partitions.len()))?;
+                self.admin.with_state(|machine| machine.topic(&topic).map(|topic| topic.partitions.len()))?;
             one_partition("start", partitions.unwrap_or(1))?;
         }
         let change = create_subscription(
@@ -213,7 +213,7 @@ impl Subscriptions {
         let (deadline, mut pause) = (Instant::now() + APPLY_MAX, POLL_INTERVAL_MIN);
         let mut pending: Option<Vec<u32>> = None;
         loop {
-            let there = self.admin.look(|machine| {
+            let there = self.admin.with_state(|machine| {
                 let is_meant =
                     |(name, id)| machine.subscription(topic, name).is_some_and(|known| known.id == id);
                 let there =
@@ -258,7 +258,7 @@ impl Subscriptions {
 
     /// The id of the subscription that currently has this name, according to the local control state.
     fn id_here(&self, topic: &TopicName, name: &str) -> Result<Option<SubscriptionId>, Failure> {
-        self.admin.look(|machine| machine.subscription(topic, name).map(|known| known.id))
+        self.admin.with_state(|machine| machine.subscription(topic, name).map(|known| known.id))
     }
 
     /// Describes a subscription after a change. If it has been deleted since, the change still succeeded.
@@ -268,7 +268,7 @@ impl Subscriptions {
         name: &str,
         id: SubscriptionId,
     ) -> Result<pb::Subscription, Failure> {
-        let found = self.admin.look(|machine| {
+        let found = self.admin.with_state(|machine| {
             let known = machine.subscription(topic, name).filter(|known| known.id == id);
             known.map(|known| to_wire(known, machine.subscription_birth(topic, name).is_some()))
         })?;

@@ -118,7 +118,8 @@ impl Admin {
     async fn await_leaders(&self, name: &TopicName) -> Vec<u32> {
         let deadline = Instant::now() + LEADERS_MAX;
         loop {
-            let placements = self.look(|machine| machine.topic(name).map(|topic| topic.partitions.clone()));
+            let placements =
+                self.with_state(|machine| machine.topic(name).map(|topic| topic.partitions.clone()));
             let placements = placements.ok().flatten().unwrap_or_default();
             let without = (0u32..).zip(&placements).filter(|(_, placement)| {
                 self.routing.registry.get(placement.group).is_none_or(|group| group.leader().is_none())
@@ -178,7 +179,7 @@ impl Admin {
                 request_id,
             },
             Some(delivery) => {
-                let before = self.look(|machine| machine.topic(&name).map(|topic| topic.retention))?;
+                let before = self.with_state(|machine| machine.topic(&name).map(|topic| topic.retention))?;
                 let retention = match request.retention {
                     None => before.unwrap_or_default(),
                     given => requests::retention(given),
@@ -198,8 +199,9 @@ impl Admin {
     async fn await_policy(&self, name: &TopicName, index: u64) -> Vec<u32> {
         let deadline = Instant::now() + LEADERS_MAX;
         loop {
-            let current = self
-                .look(|machine| machine.topic(name).cloned().map(|topic| (topic, machine.delivery(name))));
+            let current = self.with_state(|machine| {
+                machine.topic(name).cloned().map(|topic| (topic, machine.delivery(name)))
+            });
             let Some((topic, delivery)) = current.ok().flatten() else { return Vec::new() };
             let pending = (0u32..).zip(&topic.partitions).filter(|(_, placement)| {
                 let group = self.routing.registry.get(placement.group);
@@ -243,7 +245,7 @@ impl Admin {
         let changed = self.change(change).await?;
         let deadline = Instant::now() + LEADERS_MAX;
         loop {
-            let pending = self.look(|machine| {
+            let pending = self.with_state(|machine| {
                 machine.topic(&name).is_some_and(|topic| topic.deleting && topic.version == changed.index)
             })?;
             if !pending || Instant::now() >= deadline {
@@ -255,7 +257,7 @@ impl Admin {
 
     /// Describes a topic after a change. If it has been deleted since, the change still succeeded.
     fn changed_topic(&self, name: &TopicName) -> Result<pb::Topic, Failure> {
-        let found = self.look(|machine| TopicView::of(machine, name))?;
+        let found = self.with_state(|machine| TopicView::of(machine, name))?;
         let gone = || pb::Topic { topic: name.resource(), deleting: true, ..Default::default() };
         Ok(found.map_or_else(gone, |view| self.topic_to_wire(&view)))
     }

@@ -21,7 +21,7 @@ fn level_and_members(machine: &ControlMachine) -> (FeatureLevel, Members) {
 impl Admin {
     /// Answers from this node's replica of the control state, so it works without a quorum.
     pub(super) async fn upgrade_status(&self) -> Result<pb::GetUpgradeStatusResponse, Failure> {
-        let (level, members) = self.look(level_and_members)?;
+        let (level, members) = self.with_state(level_and_members)?;
         let reports = self.ask_levels(&members, None).await;
         let nodes = reports.iter().map(|(node, report)| match report {
             Ok(range) => pb::NodeFeatureLevels {

@@ -29,7 +29,8 @@ impl RegionsHandler {
         group: GroupId,
     ) -> Result<GetCausalTokenResponse, Failure> {
         self.confirm(group).await?;
-        let region = self.routing.control.look(|machine| machine.region().map(ToString::to_string)).flatten();
+        let region =
+            self.routing.control.with_state(|machine| machine.region().map(ToString::to_string)).flatten();
         let region = region.unwrap_or_default();
         let mark = |log: LogId, origin: String, end: Offset| CausalMark {
             partition,
@@ -124,7 +125,7 @@ impl RegionsHandler {
     /// for.
     fn check_not_lost(&self, origin: &str) -> Result<(), Failure> {
         let since =
-            |region: Region| self.routing.control.look(|machine| machine.lost_since(&region)).flatten();
+            |region: Region| self.routing.control.with_state(|machine| machine.lost_since(&region)).flatten();
         match Region::parse(origin).and_then(since) {
             None => Ok(()),
             Some(_) => {
@@ -138,7 +139,7 @@ impl RegionsHandler {
 
     /// Fails unless the topic's messages from `origin` are replicated to this region.
     fn check_replicated(&self, topic: &TopicName, origin: &str) -> Result<(), Failure> {
-        let comes = self.routing.control.look(|machine| {
+        let comes = self.routing.control.with_state(|machine| {
             let (here, origin) = (machine.region()?, Region::parse(origin)?);
             let configured = machine.namespace_regions(topic.tenant(), topic.namespace())?;
             (configured.regions.contains(&origin) && machine.upstream(&origin, here).is_some()).then_some(())

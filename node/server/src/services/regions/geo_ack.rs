@@ -54,7 +54,8 @@ impl RegionsHandler {
     ) -> Result<AwaitRegionsResponse, Failure> {
         let until = until(request.wait_ms_max);
         let message = self.published(group, Offset(request.offset)).await?;
-        let destinations = self.routing.control.look(|machine| Destinations::of(machine, topic, &message));
+        let destinations =
+            self.routing.control.with_state(|machine| Destinations::of(machine, topic, &message));
         // A cluster that has no region has no destinations.
         let destinations = destinations.flatten().unwrap_or_default();
         destinations.check_confirmable(topic, request.regions_min as usize)?;
@@ -63,7 +64,7 @@ impl RegionsHandler {
             Failure::new(ErrorReason::Unavailable, why)
         };
         let arrivals =
-            self.links.borrow().as_ref().map(|work| work.exits.arrivals().clone()).ok_or_else(no_links)?;
+            self.links.borrow().as_ref().map(|work| work.senders.arrivals().clone()).ok_or_else(no_links)?;
         let mut changes = arrivals.watch();
         loop {
             changes.mark_unchanged();

@@ -43,8 +43,8 @@ impl Sources {
     /// Creates the subscription in the topics that lack it, if the consumer asked for that.
     async fn create_missing(&mut self) -> Result<(), Failure> {
         let name = &self.consumer.subscription;
-        let control = &self.consumer.ways.routing.control;
-        let looked = control.look(|machine| {
+        let control = &self.consumer.channels.routing.control;
+        let looked = control.with_state(|machine| {
             let chosen = self.choose(machine)?.topics.into_iter();
             let missing = chosen.filter(|(topic, _)| machine.subscription(topic, name).is_none());
             Ok::<Vec<_>, Failure>(missing.collect())
@@ -81,7 +81,7 @@ impl Sources {
         self.create_missing().await?;
         match self.known() {
             Err(failure) if failure.reason() == ErrorReason::NotFound => {
-                catch_up(&self.consumer.ways.routing.control).await?;
+                catch_up(&self.consumer.channels.routing.control).await?;
                 self.create_missing().await?;
                 self.known()
             }
@@ -92,8 +92,8 @@ impl Sources {
     /// Like `find`, but only reads this node's current metadata.
     fn known(&self) -> Result<(Vec<DiscoveredPartition>, bool), Failure> {
         let (topics, name) = (&self.consumer.topics, &self.consumer.subscription);
-        let routing = &self.consumer.ways.routing;
-        let looked = routing.control.look(|machine| {
+        let routing = &self.consumer.channels.routing;
+        let looked = routing.control.with_state(|machine| {
             let SelectedTopics { topics: known, is_truncated } = self.choose(machine)?;
             for topic in topics.names().iter().filter(|_| !self.looked) {
                 if !known.contains_key(topic) {

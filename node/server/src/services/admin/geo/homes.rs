@@ -48,7 +48,8 @@ impl GeoAdmin {
     ) -> Result<(Option<pb::TenantHome>, u64), Failure> {
         let change = ControlChange::ActOnHome { tenant: tenant.to_owned(), act, request_id };
         let control_index = self.admin.change(change).await?.index;
-        let home = self.admin.look(|machine| machine.home(tenant).map(|home| to_wire(machine, home)))?;
+        let home =
+            self.admin.with_state(|machine| machine.home(tenant).map(|home| to_wire(machine, home)))?;
         Ok((home, control_index))
     }
 
@@ -58,7 +59,7 @@ impl GeoAdmin {
     ) -> Result<pb::SettleOrphanedTopicResponse, Failure> {
         let (topic, adopt, request_id) = (topic_name(&request.topic)?, request.adopt, request.request_id);
         let finalized = self.admin.control.feature_level().allows(Feature::TopicIds);
-        if !finalized && self.admin.look(|machine| machine.is_held(&topic))? {
+        if !finalized && self.admin.with_state(|machine| machine.is_held(&topic))? {
             let why = format!(
                 "orphaned topic {topic} can be adopted or dropped only at feature level {}: \
                  run `meridian upgrade finalize`",

@@ -89,7 +89,8 @@ impl GeoAdmin {
 
     /// Describes a link after a change. `None` if it has been removed since; the change still succeeded.
     fn changed(&self, region: &Region) -> Result<Option<pb::Link>, Failure> {
-        self.admin.look(|machine| machine.link(region).map(|link| to_wire(link, machine.lost_since(region))))
+        self.admin
+            .with_state(|machine| machine.link(region).map(|link| to_wire(link, machine.lost_since(region))))
     }
 }
 

@@ -44,7 +44,7 @@ impl GeoAdmin {
         };
         let control_index = self.admin.change(change).await?.index;
         let pending_partitions = self.await_applied(&tenant, &namespace, control_index).await;
-        let regions = Some(self.admin.look(|machine| to_wire(machine, &tenant, &namespace))?);
+        let regions = Some(self.admin.with_state(|machine| to_wire(machine, &tenant, &namespace))?);
         Ok(pb::SetNamespaceRegionsResponse { regions, control_index, pending_partitions })
     }
 
@@ -69,7 +69,8 @@ impl GeoAdmin {
     async fn await_applied(&self, tenant: &str, namespace: &str, index: u64) -> u32 {
         let deadline = Instant::now() + APPLY_MAX;
         loop {
-            let groups = self.admin.look(|machine| groups_of(machine, tenant, namespace)).unwrap_or_default();
+            let groups =
+                self.admin.with_state(|machine| groups_of(machine, tenant, namespace)).unwrap_or_default();
             let follows = |group: &GroupId| {
                 let group = self.admin.routing.registry.get(*group)?;
                 group.view().partition(|machine| machine.regions_control_index() >= index)

@@ -11,7 +11,7 @@ use super::GeoAdmin;
 impl GeoAdmin {
     pub(super) fn status(&self) -> pb::GetGeoStatusResponse {
         let control = &self.admin.control;
-        let region = control.look(|machine| machine.region().map(ToString::to_string)).flatten();
+        let region = control.with_state(|machine| machine.region().map(ToString::to_string)).flatten();
         let work = self.links.borrow().clone();
         let mut answer = pb::GetGeoStatusResponse {
             answering_node: self.admin.routing.own.0,
@@ -19,9 +19,9 @@ impl GeoAdmin {
             ..pb::GetGeoStatusResponse::default()
         };
         let Some(work) = work else { return answer };
-        answer.links = work.exits.status().iter().map(|link| to_wire(link)).collect();
+        answer.links = work.senders.status().iter().map(|link| to_wire(link)).collect();
         answer.arriving = work
-            .entry
+            .receiver
             .sessions()
             .into_iter()
             .map(|session| {
@@ -30,8 +30,8 @@ impl GeoAdmin {
             })
             .collect();
         answer.last_heard =
-            work.entry.last_heard().into_iter().map(|log| arriving(self.covered(log))).collect();
-        let counts = work.entry.counts();
+            work.receiver.last_heard().into_iter().map(|log| arriving(self.covered(log))).collect();
+        let counts = work.receiver.counts();
         let refused = counts.refused.into_iter().chain(counts.dismissed);
         refused.for_each(|(reason, count)| *answer.refused.entry(reason.into()).or_default() += count);
         answer

@@ -57,7 +57,7 @@ impl Subscriptions {
         name: &str,
         requested: Option<bool>,
     ) -> Result<(), Failure> {
-        let is_shared = self.admin.look(|machine| {
+        let is_shared = self.admin.with_state(|machine| {
             machine.subscription(topic, name).map(|_| machine.subscription_birth(topic, name).is_some())
         })?;
         match requested.zip(is_shared) {
