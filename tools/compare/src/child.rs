@@ -8,14 +8,14 @@ use anyhow::{Context, Result, bail};
 use serde::Serialize;
 use tokio::process::{Child, Command};
 
-/// Clock ticks a second, as the kernel counts them in `/proc` on every platform we know.
+/// Clock ticks per second in `/proc` (`USER_HZ`).
 const TICKS_PER_S: f64 = 100.0;
 const EVERY: Duration = Duration::from_millis(20);
-/// Servers rest that write less in a second, and how long that is waited for.
-const REST_BYTES: u64 = 1024 * 1024;
-const REST_MAX: Duration = Duration::from_secs(60);
+/// Servers count as idle once they write fewer bytes than this in one second.
+const IDLE_BYTES_PER_S: u64 = 1024 * 1024;
+const IDLE_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// A server. Dropping it kills it; so does the end of this process, however it comes.
+/// A server process. It is killed when this value is dropped or this process exits for any reason.
 pub(crate) struct Server {
     child: Child,
     name: String,
@@ -23,8 +23,8 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Starts a program whose words go to a log file. Must be called from the main thread: the kernel ends the
-    /// child together with the thread that started it.
+    /// Starts a program with its output redirected to `log`. Must be called from the main thread: the kernel kills the
+    /// child when the thread that started it exits.
     pub(crate) fn start(name: &str, program: &Path, args: &[&str], log: &Path) -> Result<Self> {
         let out = File::create(log).with_context(|| format!("creating {}", log.display()))?;
         let mut command = Command::new("setpriv");
@@ -34,7 +34,7 @@ impl Server {
         Ok(Self { child, name: name.into(), log: log.into() })
     }
 
-    /// Waits until `ready` says so. Fails when the process ends instead.
+    /// Waits until `ready` returns true. Fails if the process exits or `within` elapses first.
     pub(crate) async fn until(&mut self, within: Duration, ready: impl Fn() -> bool) -> Result<()> {
         let began = Instant::now();
         while !ready() {
@@ -54,17 +54,17 @@ impl Server {
         text.lines().rev().take(10).collect::<Vec<_>>().into_iter().rev().collect::<Vec<_>>().join("\n")
     }
 
-    /// Its process, while it runs.
+    /// The process id, while the process runs.
     pub(crate) fn pid(&self) -> Option<u32> {
         self.child.id()
     }
 
-    /// CPU seconds it has used.
+    /// CPU seconds that the server has used.
     pub(crate) fn cpu_s(&self) -> f64 {
         self.child.id().map_or(0.0, cpu_s_of)
     }
 
-    /// Ends it and waits until it is gone.
+    /// Kills the server and waits for it to exit.
     pub(crate) async fn stop(mut self) -> Result<()> {
         self.child.kill().await.with_context(|| format!("killing {}", self.name))
     }
@@ -73,13 +73,13 @@ impl Server {
 /// Memory of a process, in KiB.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Memory {
-    /// Resident, of whatever kind.
+    /// Total resident memory.
     pub(crate) rss_kib: u64,
-    /// Resident and backed by no file: heap and stacks, without the program and mapped files.
+    /// Anonymous resident memory: heap and stacks, without the executable and mapped files.
     pub(crate) anonymous_kib: u64,
 }
 
-/// The memory of a process now, as the kernel counts it: to look at it costs nearly nothing.
+/// Reads a process's current memory use from `/proc`, which is cheap enough to sample during a load.
 pub(crate) fn memory_of(pid: u32) -> Result<Memory> {
     let file = format!("/proc/{pid}/status");
     let text = read_to_string(&file).with_context(|| format!("reading {file}"))?;
@@ -91,22 +91,22 @@ pub(crate) fn memory_of(pid: u32) -> Result<Memory> {
     Ok(Memory { rss_kib: field("VmRSS")?, anonymous_kib: field("RssAnon")? })
 }
 
-/// Bytes that a process has had written to disks.
+/// Bytes that a process has written to storage.
 fn written_bytes(pid: u32) -> u64 {
     let text = read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("write_bytes:"));
     line.and_then(|rest| rest.trim().parse().ok()).unwrap_or(0)
 }
 
-/// Waits until processes have written what an earlier load left them to tidy up, or long enough: it is not to be
-/// measured with the next one.
+/// Waits up to `IDLE_WAIT_MAX` for the background writes of an earlier load to finish, so that they do not affect
+/// the next load.
 pub(crate) async fn await_idle(pids: impl Fn() -> Vec<u32>) {
     let (begun, written) = (Instant::now(), || pids().into_iter().map(written_bytes).sum::<u64>());
     let mut before = written();
-    while begun.elapsed() < REST_MAX {
+    while begun.elapsed() < IDLE_WAIT_MAX {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let now = written();
-        if now.saturating_sub(before) < REST_BYTES {
+        if now.saturating_sub(before) < IDLE_BYTES_PER_S {
             break;
         }
         before = now;
@@ -128,7 +128,7 @@ pub(crate) fn ended_children_cpu_s() -> f64 {
     cpu_s("/proc/self/stat", 13).unwrap_or(0.0)
 }
 
-/// Two fields of a `stat` file, user and system time, counted from the state on.
+/// Sums user and system time from a `stat` file. `first` is the index of the user time; the state field is 0.
 fn cpu_s(file: &str, first: usize) -> Option<f64> {
     let text = read_to_string(file).ok()?;
     let (_, fields) = text.rsplit_once(')')?;
@@ -136,8 +136,8 @@ fn cpu_s(file: &str, first: usize) -> Option<f64> {
     Some(ticks.collect::<Result<Vec<_>, _>>().ok()?.iter().sum::<f64>() / TICKS_PER_S)
 }
 
-/// Runs a command to its end and returns what it printed, as JSON. Where it fails after printing its result, as
-/// a load with errors does, the result is returned all the same.
+/// Runs a command to completion and parses its output as JSON. The exit status is ignored, because a load with
+/// errors prints its report and then fails.
 pub(crate) async fn json(program: &Path, args: &[&str]) -> Result<serde_json::Value> {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--"]).arg(program).args(args).kill_on_drop(true);
@@ -147,7 +147,7 @@ pub(crate) async fn json(program: &Path, args: &[&str]) -> Result<serde_json::Va
     })
 }
 
-/// Ports on loopback that nobody has at the moment.
+/// Loopback ports that are currently unused.
 pub(crate) fn free_ports<const N: usize>() -> Result<[u16; N]> {
     let listeners: Vec<_> =
         (0..N).map(|_| std::net::TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;

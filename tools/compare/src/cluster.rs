@@ -13,32 +13,32 @@ use crate::child::{self, Memory, Server, free_ports};
 const NODES: usize = 3;
 const READY_MAX: Duration = Duration::from_secs(60);
 
-/// The nodes. Dropping it kills them.
+/// A running cluster. Dropping it kills the nodes.
 pub(crate) struct Cluster {
     meridian: PathBuf,
     nodes: Vec<Server>,
     servers: String,
 }
 
-/// A load and what it cost.
+/// The result and CPU cost of one load.
 #[derive(Debug, Serialize)]
 pub(crate) struct Load {
-    /// What `meridian bench` was told.
+    /// The `meridian bench` command line.
     pub(crate) command: String,
-    /// What it reported.
+    /// The command's JSON report.
     pub(crate) report: Value,
-    /// CPU nanoseconds for each byte of an acknowledged message: all three nodes, and the load itself.
+    /// CPU nanoseconds per acked byte, for all three nodes together and for the client.
     pub(crate) nodes_cpu_ns_per_byte: f64,
     pub(crate) client_cpu_ns_per_byte: f64,
 }
 
 impl Load {
-    /// A number of the report, by its path.
+    /// The number at a JSON pointer in the report, or NaN if there is none.
     pub(crate) fn figure(&self, pointer: &str) -> f64 {
         self.report.pointer(pointer).and_then(Value::as_f64).unwrap_or(f64::NAN)
     }
 
-    /// Whether every message was acknowledged, and, where they were read back, found.
+    /// Whether every message was acked and, if the load verified its messages, read back.
     pub(crate) fn is_sound(&self) -> bool {
         is_sound(&self.report)
     }
@@ -92,12 +92,12 @@ impl Cluster {
         Ok(Self { meridian: meridian.into(), nodes, servers })
     }
 
-    /// Waits until nothing of an earlier load is left to be done.
+    /// Waits for the background writes of an earlier load to finish.
     pub(crate) async fn await_idle(&self) {
         child::await_idle(|| self.nodes.iter().filter_map(Server::pid).collect()).await;
     }
 
-    /// The most memory that any node has now.
+    /// The current memory use of the node with the most anonymous memory.
     pub(crate) fn memory(&self) -> Result<Memory> {
         let pids = self.nodes.iter().filter_map(Server::pid);
         let each = pids.map(child::memory_of).collect::<Result<Vec<_>>>()?;

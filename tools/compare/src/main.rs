@@ -130,7 +130,7 @@ async fn run(args: Args) -> Result<()> {
     let prefix = format!("run-{}-", std::process::id());
     let directory = tempfile::Builder::new().prefix(&prefix).tempdir_in(&args.data)?;
     let directory_path = std::path::absolute(directory.path())?;
-    let began = report::Machine::look();
+    let began = report::Machine::snapshot();
     progress.print(format!("{} cores, load average {}", began.cores, began.load_average));
     let variants = if args.no_nats { Vec::new() } else { Variant::found(&args.nats_server) };
     let lacks_nats = variants.is_empty() && !args.no_nats;
@@ -142,7 +142,7 @@ async fn run(args: Args) -> Result<()> {
     let loads = meridian_loads(&args, &progress, &meridian, &directory_path).await?;
     let half = loads.last().map_or(0.0, |(_, load)| load.figure("/rate") * 1024.0);
     progress.print("measuring this machine's limits, after the loads");
-    // As long as the load itself: a disk that stalls now and then must have the time to do so here as well.
+    // Run as long as the half-rate load, so that both are equally exposed to occasional disk stalls.
     let paced = Paced { bytes_per_s: half as u64, seconds: args.half_seconds };
     let floor_after = floor(&meridian, &directory_path, Some(paced)).await?;
     let mut compared = Vec::new();

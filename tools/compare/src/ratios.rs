@@ -30,7 +30,7 @@ pub(crate) fn median(figures: impl IntoIterator<Item = f64>) -> f64 {
     (at(sorted.len() / 2) + at(sorted.len().saturating_sub(1) / 2)) / 2.0
 }
 
-/// All ratios. The floor is the better of before and after: what the machine can do, not what it did once.
+/// Computes all ratios. The machine's limit is the better of the measurements before and after the loads.
 pub(crate) fn all(
     before: &Value,
     after: &Value,

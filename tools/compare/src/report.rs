@@ -15,12 +15,12 @@ use crate::ratios::{self, Ratio};
 pub(crate) struct Machine {
     pub(crate) cores: usize,
     pub(crate) kernel: String,
-    /// As `/proc/loadavg` has it when the measurement begins: foreign load spoils every figure.
+    /// The load averages from `/proc/loadavg`. Unrelated load distorts every result.
     pub(crate) load_average: String,
 }
 
 impl Machine {
-    pub(crate) fn look() -> Self {
+    pub(crate) fn snapshot() -> Self {
         let read = |file: &str| std::fs::read_to_string(file).unwrap_or_default().trim().to_string();
         Self {
             cores: std::thread::available_parallelism().map_or(0, usize::from),
@@ -30,7 +30,7 @@ impl Machine {
     }
 }
 
-/// One NATS and its loads.
+/// The results of one NATS variant.
 #[derive(Debug, Serialize)]
 pub(crate) struct Compared {
     pub(crate) variant: Variant,
@@ -38,7 +38,7 @@ pub(crate) struct Compared {
 }
 
 impl Compared {
-    /// The better of one and several streams, messages a second.
+    /// Messages per second of the load `name`, with one stream or several, whichever was faster.
     pub(crate) fn best(&self, name: &str) -> f64 {
         let own = self.outcomes.iter().filter(|(own, _)| *own == name);
         own.map(|(_, outcome)| outcome.messages_per_s).fold(f64::NAN, f64::max)
@@ -73,7 +73,7 @@ impl Report {
         let ratios = ratios::all(&floor_before, &floor_after, &meridian, &nats);
         Self {
             machine_before,
-            machine_after: Machine::look(),
+            machine_after: Machine::snapshot(),
             floor_before,
             floor_after,
             meridian,
@@ -82,7 +82,7 @@ impl Report {
         }
     }
 
-    /// Whether every message on Meridian was acknowledged and found again.
+    /// Whether every load on Meridian ran without errors or wrong data.
     pub(crate) fn is_sound(&self) -> bool {
         self.meridian.iter().all(|(_, load)| load.is_sound())
     }

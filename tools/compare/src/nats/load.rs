@@ -14,21 +14,21 @@ use tokio::task::JoinSet;
 
 use super::Outcome;
 
-/// Random bytes that messages are slices of.
+/// Size of the random buffer from which message bodies are sliced.
 const POOL_BYTES: usize = 16 * 1024 * 1024;
 
-/// A load.
+/// The parameters of a load.
 pub(crate) struct Shape {
     pub(crate) bodies: Arc<Bodies>,
     pub(crate) streams: usize,
     pub(crate) publishers: usize,
-    /// Messages of one publisher that may be unacknowledged.
+    /// Maximum in-flight messages per publisher.
     pub(crate) window: usize,
     pub(crate) warm_up: Duration,
     pub(crate) duration: Duration,
 }
 
-/// What is published.
+/// The message bodies to publish.
 pub(crate) enum Bodies {
     Random { pool: Bytes, size: usize },
     Lines(Vec<Bytes>),
@@ -71,7 +71,7 @@ impl Bodies {
     }
 }
 
-/// What a load came to, and the bytes acknowledged in all, warm-up included.
+/// The result of a load, and the total acked bytes including warm-up.
 pub(super) struct Loaded {
     pub(super) outcome: Outcome,
     pub(super) bytes_in_all: u64,
@@ -105,7 +105,7 @@ pub(super) async fn run(addresses: &[String], shape: &Shape, streams: &[String])
     let window = Window { warm, end: warm + shape.duration, tally: Arc::new(Mutex::new(tally)) };
     let mut running = JoinSet::new();
     for number in 0..shape.publishers {
-        // Each begins at another server.
+        // Each publisher starts with a different server.
         let mut addresses = addresses.to_vec();
         let servers = addresses.len();
         addresses.rotate_left(number % servers);
@@ -142,19 +142,19 @@ async fn publish(
     messages: usize,
     window: Window,
 ) -> Result<()> {
-    let room = Arc::new(Semaphore::new(messages));
+    let permits = Arc::new(Semaphore::new(messages));
     let mut collecting = JoinSet::new();
-    // Acks of one stream come in order, those of several do not.
+    // Acks are ordered within a stream, but not across streams.
     let queues: Vec<_> = streams
         .iter()
         .map(|_| {
             let (queue, sent) = mpsc::unbounded_channel();
-            collecting.spawn(collect(sent, room.clone(), window.clone()));
+            collecting.spawn(collect(sent, permits.clone(), window.clone()));
             queue
         })
         .collect();
     for number in 0.. {
-        room.acquire().await?.forget();
+        permits.acquire().await?.forget();
         let since = Instant::now();
         if since >= window.end {
             break;
@@ -169,7 +169,7 @@ async fn publish(
                 let (since, bytes) = (sent.since, sent.bytes);
                 let outcome = sent.ack.await;
                 window.note(since, bytes, outcome.is_ok());
-                room.add_permits(1);
+                permits.add_permits(1);
             }
             // The collector ends after this sender.
             _ => drop(queues[stream].send(sent)),
@@ -180,11 +180,11 @@ async fn publish(
     Ok(())
 }
 
-async fn collect(mut queue: mpsc::UnboundedReceiver<Sent>, room: Arc<Semaphore>, window: Window) {
+async fn collect(mut queue: mpsc::UnboundedReceiver<Sent>, permits: Arc<Semaphore>, window: Window) {
     while let Some(Sent { since, bytes, ack }) = queue.recv().await {
         let outcome = ack.await;
         window.note(since, bytes, outcome.is_ok());
-        room.add_permits(1);
+        permits.add_permits(1);
     }
 }
 

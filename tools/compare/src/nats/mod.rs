@@ -16,7 +16,7 @@ pub(crate) use load::{Bodies, Shape};
 const SERVERS: usize = 3;
 const READY_MAX: Duration = Duration::from_secs(60);
 
-/// A `nats-server` and how it treats the disk.
+/// A `nats-server` binary and its sync policy.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Variant {
     pub(crate) program: PathBuf,
@@ -25,7 +25,7 @@ pub(crate) struct Variant {
     pub(crate) sync_always: bool,
 }
 
-/// What one load on it came to.
+/// The result of one load on NATS.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Outcome {
     pub(crate) messages: String,
@@ -42,7 +42,7 @@ pub(crate) struct Outcome {
 }
 
 impl Variant {
-    /// Every way in which the servers found here are measured.
+    /// The variants to measure, for the `named` binaries or, if there are none, for those installed.
     pub(crate) fn found(named: &[PathBuf]) -> Vec<Variant> {
         let mut programs: Vec<PathBuf> = named.to_vec();
         if named.is_empty() {
@@ -80,7 +80,7 @@ fn version(program: &Path) -> Option<String> {
     text.split_whitespace().last().map(str::to_string)
 }
 
-/// Three servers. Dropping it kills them.
+/// A cluster of three NATS servers. Dropping it kills them.
 pub(crate) struct Nats {
     servers: Vec<Server>,
     addresses: Vec<String>,
@@ -118,7 +118,7 @@ impl Nats {
         Ok(Self { servers, addresses })
     }
 
-    /// Makes streams, publishes to them in turn, and deletes them.
+    /// Creates streams, publishes to them round-robin, and deletes them.
     pub(crate) async fn load(&self, shape: &Shape) -> Result<Outcome> {
         let client = async_nats::connect(&self.addresses).await?;
         let context = async_nats::jetstream::new(client);
@@ -143,7 +143,7 @@ impl Nats {
         })
     }
 
-    /// The servers need a while to agree on who leads before a stream can be made.
+    /// A stream can be created only after the servers have elected a leader.
     async fn create(&self, context: &async_nats::jetstream::Context, name: &str) -> Result<()> {
         let mut why = None;
         for _ in 0..60 {

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Longer than any fault takes to be in.
+/// Longer than any fault takes to install.
 const NOT_YET: Duration = Duration::from_secs(3_600);
 
-/// One partition since the last fault.
+/// One partition's ack timing since the last fault.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PartitionAcks {
     last_ack: Instant,
@@ -19,7 +19,7 @@ pub(super) struct PartitionAcks {
     pub(super) longest: Duration,
 }
 
-/// All partitions.
+/// The ack timing of all partitions.
 pub(super) struct AckTracker(Mutex<State>);
 
 struct State {
@@ -39,7 +39,7 @@ impl AckTracker {
         tracker
     }
 
-    /// A fault begins: everything is counted from here.
+    /// Restarts all measurements at the beginning of a fault.
     pub(super) fn begin(&self, partitions: u32, fault: Instant) {
         let fresh = PartitionAcks { last_ack: fault, resumed: None, longest: Duration::ZERO };
         let mut state = self.0.lock();
@@ -47,12 +47,12 @@ impl AckTracker {
         state.partitions = vec![fresh; partitions as usize];
     }
 
-    /// The fault is in: messages that are sent from now on can show that a partition is back.
+    /// Marks the fault as installed. Only messages sent from now on show that a partition has recovered.
     pub(super) fn installed(&self) {
         self.0.lock().installed = Instant::now();
     }
 
-    /// A message that was sent at `sent` is acknowledged at `now`.
+    /// Records that a message sent at `sent` was acked at `now`.
     pub(super) fn acked(&self, partition: u32, sent: Instant, now: Instant) {
         let mut state = self.0.lock();
         let (fault, installed) = (state.fault, state.installed);
@@ -72,8 +72,8 @@ impl AckTracker {
         self.0.lock().errors
     }
 
-    /// What became of these partitions since the fault.
-    pub(super) fn look(&self, partitions: &[u32]) -> Vec<PartitionAcks> {
+    /// The ack timing of `partitions` since the fault.
+    pub(super) fn snapshot(&self, partitions: &[u32]) -> Vec<PartitionAcks> {
         let state = self.0.lock();
         partitions.iter().filter_map(|partition| state.partitions.get(*partition as usize)).copied().collect()
     }
@@ -92,10 +92,10 @@ mod tests {
         tracker.acked(0, at(1), at(2));
         tracker.0.lock().installed = at(3);
         tracker.acked(0, at(2), at(3));
-        assert_eq!(tracker.look(&[0])[0].resumed, None);
+        assert_eq!(tracker.snapshot(&[0])[0].resumed, None);
         tracker.acked(0, at(100), at(1_300));
         tracker.acked(0, at(300), at(1_301));
-        let seen = tracker.look(&[0])[0];
+        let seen = tracker.snapshot(&[0])[0];
         assert_eq!(seen.resumed, Some(Duration::from_millis(1_300)));
         assert_eq!(seen.longest, Duration::from_millis(1_297), "since the last ack of the one that died");
     }

@@ -12,24 +12,24 @@ use super::region::Region;
 use crate::ProgressLog;
 use crate::cores::Cores;
 
-/// How long publishers may be without an ack before a round ends all the same.
+/// How long a round waits for publishing to resume.
 const RETURN_MAX: Duration = Duration::from_secs(30);
-/// How long a round is watched after its last partition is back: what comes back may go again.
+/// How long a round continues after its last partition has recovered, to catch a second outage.
 const WATCHED_AFTER: Duration = Duration::from_millis(1_000);
-const LOOK_EVERY: Duration = Duration::from_millis(2);
-/// A partition that is without an ack for longer is looked at: is it led, or do publishers not find its leader?
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// After this long without an ack, checks whether a partition has no leader or its publishers have not found it.
 const LATE_AFTER: Duration = Duration::from_millis(2_000);
-/// How long leaders must have stayed where they are before a death: longer than it takes nodes to look at them. A
-/// leader that is about to hand over to the node that dies would measure something else.
-const STILL_FOR: Duration = Duration::from_millis(1_500);
+/// How long leadership must be stable before a fault. It exceeds the nodes' balancing interval, because a transfer
+/// in progress to the failing node would distort the result.
+const STABLE_FOR: Duration = Duration::from_millis(1_500);
 
-/// How a leader dies.
+/// How the node fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum FailureKind {
     /// `kill -9`: its connections are reset.
     Kill,
-    /// Every packet to and from it is dropped: nobody is told.
+    /// All its packets are dropped silently, in both directions.
     Silence,
 }
 
@@ -37,29 +37,29 @@ pub(super) enum FailureKind {
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Round {
     pub(super) node: u64,
-    /// Partitions that it led.
+    /// Number of partitions that the failed node led.
     pub(super) affected: usize,
-    /// From the death to the first ack of a message sent after it, in the partition that took longest; none: it
-    /// took longer than the round.
+    /// Time from the fault to the first ack of a message sent after it, in the slowest partition. `None` if the
+    /// round ended first.
     pub(super) last_ms: Option<f64>,
     pub(super) median_ms: Option<f64>,
     /// The longest time without an ack in the affected partitions, and in the others.
     pub(super) longest_ms: f64,
     pub(super) others_longest_ms: f64,
-    /// What was late after two seconds, and why.
+    /// The partitions that had not recovered after two seconds.
     pub(super) late: Option<LatePartitions>,
-    /// How long the node took to serve again once it was started; none: it never stopped.
+    /// Time from the node's restart until it served again. `None` if it was not stopped.
     pub(super) started_ms: Option<f64>,
     #[serde(flatten)]
     pub(super) before: BeforeFault,
 }
 
-/// The region before a death.
+/// The state of the region before a fault.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct BeforeFault {
-    /// How long leaders had taken to be spread, and to stay where they are.
+    /// Time until leadership was balanced and stable.
     pub(super) steady_ms: f64,
-    /// How busy the cores were meanwhile, in percent of all of them: with nothing to spare, elections take longer.
+    /// CPU utilization during that time, in percent of all cores. Elections are slower on a saturated machine.
     pub(super) busy_percent: f64,
 }
 
@@ -67,7 +67,7 @@ pub(super) struct BeforeFault {
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct LatePartitions {
     pub(super) partitions: usize,
-    /// Of these, led by a node that lives: their publishers have not found it.
+    /// How many of them have a live leader that their publishers have not found.
     pub(super) led: usize,
     /// How many of them each publisher has.
     pub(super) by_publisher: Vec<usize>,
@@ -93,9 +93,9 @@ pub(super) async fn run(
     let publishing = Publishing::start(region, every_ms).await?;
     let mut rounds = Vec::new();
     for number in 1..=count {
-        let (begun, cores) = (Instant::now(), Cores::look()?);
-        let led = region.steady(STILL_FOR).await?;
-        let busy_percent = Cores::look()?.busy_percent_since(cores);
+        let (begun, cores) = (Instant::now(), Cores::snapshot()?);
+        let led = region.steady(STABLE_FOR).await?;
+        let busy_percent = Cores::snapshot()?.busy_percent_since(cores);
         let before = BeforeFault { steady_ms: millis(begun.elapsed()), busy_percent };
         let round = one(region, &publishing, &led, before, death).await?;
         let last = round.last_ms.map_or("more than the time limit".into(), |ms| format!("{ms:.0} ms"));
@@ -139,14 +139,15 @@ async fn one(
     })?;
     tracker.installed();
     let mut late = None;
-    while fault.elapsed() < RETURN_MAX && tracker.look(affected).iter().any(|seen| seen.resumed.is_none()) {
+    while fault.elapsed() < RETURN_MAX && tracker.snapshot(affected).iter().any(|seen| seen.resumed.is_none())
+    {
         if late.is_none() && fault.elapsed() > LATE_AFTER {
             late = Some(look_at_late(region, publishing, affected, *node).await?);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     tokio::time::sleep(WATCHED_AFTER).await;
-    let (seen, seen_elsewhere) = (tracker.look(affected), tracker.look(&others));
+    let (seen, seen_elsewhere) = (tracker.snapshot(affected), tracker.snapshot(&others));
     if death == FailureKind::Silence {
         let dropped = region.cluster.network().dropped()?;
         let silent = dropped.iter().any(|(of, packets)| of == node && *packets > 0);
@@ -181,7 +182,7 @@ async fn look_at_late(
     affected: &[u32],
     dead: u64,
 ) -> Result<LatePartitions> {
-    let seen = publishing.tracker.look(affected);
+    let seen = publishing.tracker.snapshot(affected);
     let late: Vec<u32> = affected
         .iter()
         .zip(seen)
@@ -205,20 +206,20 @@ fn millis(duration: Duration) -> f64 {
 }
 
 impl Rounds {
-    /// The rounds whose last partition was back within this time.
+    /// Number of rounds in which every partition recovered within `limit`.
     pub(super) fn within(&self, limit: Duration) -> usize {
         let limit = millis(limit);
         self.rounds.iter().filter(|round| round.last_ms.is_some_and(|ms| ms <= limit)).count()
     }
 
-    /// How busy the cores were before a death, in percent of all of them: the median.
+    /// Median CPU utilization before a fault, in percent of all cores.
     pub(super) fn busy_percent(&self) -> f64 {
         let mut all: Vec<f64> = self.rounds.iter().map(|round| round.before.busy_percent).collect();
         all.sort_by(f64::total_cmp);
         all.get(all.len() / 2).copied().unwrap_or(f64::NAN)
     }
 
-    /// The `percent` of rounds, by nearest rank, were over after so many milliseconds. NaN: never.
+    /// The nearest-rank percentile of the failover time, in milliseconds. NaN if that round did not recover.
     pub(super) fn percentile(&self, percent: usize) -> f64 {
         let mut all: Vec<f64> =
             self.rounds.iter().map(|round| round.last_ms.unwrap_or(f64::INFINITY)).collect();

@@ -16,7 +16,7 @@ use crate::report::{Machine, print_ratio};
 /// The report counts the rounds in which publishing resumed within this time.
 const FAST_FAILOVER: Duration = Duration::from_secs(2);
 
-/// Everything that was measured; what was not asked for is absent.
+/// All measurements. Parts that were not requested are absent.
 #[derive(Debug, Serialize)]
 pub(super) struct Figures {
     partitions: u32,
@@ -92,7 +92,7 @@ pub(super) struct Report {
 impl Report {
     pub(super) fn new(machine_before: Machine, figures: Figures) -> Self {
         let ratios = figures.ratios();
-        Self { machine_before, machine_after: Machine::look(), figures, ratios }
+        Self { machine_before, machine_after: Machine::snapshot(), figures, ratios }
     }
 
     pub(super) fn write(&self, path: &Path) -> Result<()> {

@@ -10,10 +10,10 @@ use super::region::{Region, TOPIC};
 use crate::ProgressLog;
 use crate::child::{self, Memory, memory_of};
 
-/// The work of all partitions together.
+/// Total publish rate over all partitions.
 const MESSAGES_PER_S: u32 = 2_500;
-/// How long replicas may take to give back what work has left with them.
-const GIVEN_BACK: Duration = Duration::from_secs(60);
+/// Time allowed for replicas to release memory after the load.
+const RELEASE_WAIT: Duration = Duration::from_secs(60);
 
 /// One idle node.
 #[derive(Clone, Debug, Serialize)]
@@ -33,7 +33,7 @@ pub(super) struct IdleCost {
     pub(super) seconds: f64,
     pub(super) nodes: Vec<IdleNode>,
     pub(super) cpu_percent: f64,
-    /// The node where a replica takes most, by resident memory.
+    /// The highest resident memory per replica on any node.
     pub(super) kib_per_replica_max: f64,
 }
 
@@ -51,7 +51,7 @@ pub(super) fn memory(region: &Region) -> Result<BTreeMap<u64, Memory>> {
     region.pids()?.into_iter().map(|(node, pid)| Ok((node, memory_of(pid)?))).collect()
 }
 
-/// Lets every partition take messages for a while, and measures again once what that left behind is given back.
+/// Publishes to every partition for a while, waits for memory to be released, and measures again.
 pub(super) async fn after_work(
     region: &Region,
     progress: &ProgressLog,
@@ -72,9 +72,9 @@ pub(super) async fn after_work(
     progress.print(format!(
         "{} MiB resident under load; idle for {} s",
         at_work / 1024,
-        (GIVEN_BACK + rests).as_secs()
+        (RELEASE_WAIT + rests).as_secs()
     ));
-    tokio::time::sleep(GIVEN_BACK).await;
+    tokio::time::sleep(RELEASE_WAIT).await;
     let rest = measure(region, empty, rests).await?;
     progress.print(rest.summary());
     Ok(rest)

@@ -84,7 +84,7 @@ impl std::fmt::Display for Part {
 pub(crate) async fn run(args: PartitionsArgs) -> Result<()> {
     let progress = ProgressLog(Instant::now());
     ensure!(args.partitions >= 6, "--partitions must be at least 6, the baseline of the comparison");
-    let machine = Machine::look();
+    let machine = Machine::snapshot();
     progress.print(format!("{} cores, load average {}", machine.cores, machine.load_average));
     let wants = |part| args.only.contains(&part);
     let mut figures = Figures::new(args.partitions, args.every_ms);

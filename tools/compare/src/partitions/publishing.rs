@@ -11,18 +11,18 @@ use tokio::task::JoinHandle;
 use super::ack_tracker::AckTracker;
 use super::region::{Region, TOPIC};
 
-/// Producers, each with a client of its own; each has its part of the partitions.
+/// Number of producers. Each has its own client and a share of the partitions.
 pub(super) const PRODUCERS: u32 = 2;
 const BODY_BYTES: usize = 100;
 
-/// The trickle. Dropping it ends it.
+/// The background publishers. Dropping this stops them.
 pub(super) struct Publishing {
     pub(super) tracker: Arc<AckTracker>,
     tasks: Vec<JoinHandle<()>>,
 }
 
 impl Publishing {
-    /// Sends to each partition every so many milliseconds, from now on.
+    /// Starts sending a message to each partition every `every_ms` milliseconds.
     pub(super) async fn start(region: &Region, every_ms: u64) -> Result<Self> {
         let tracker = Arc::new(AckTracker::new(region.partitions));
         let mut producers = Vec::new();

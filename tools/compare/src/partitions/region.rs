@@ -18,20 +18,20 @@ use crate::ProgressLog;
 pub(super) const TOPIC: &str = "many";
 const LED_MAX: Duration = Duration::from_secs(120);
 const SPREAD_MAX: Duration = Duration::from_secs(120);
-/// How long leaders must have stayed where they are before the region is at rest.
-const STILL_FOR: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How long leadership must be stable before the region counts as idle.
+const STABLE_FOR: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The nodes. Dropping it ends them and removes their namespaces and data.
+/// A running region. Dropping it stops the nodes and removes their namespaces and data.
 pub(super) struct Region {
     pub(super) cluster: Arc<Cluster>,
     pub(super) partitions: u32,
     client: Client,
-    /// After the cluster: its directory goes last.
+    /// Declared after the cluster, so that the directory is removed last.
     _run: Arc<Run>,
 }
 
-/// How long it took until a topic was there.
+/// How long creating a topic took.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CreationTimes {
     /// Until the call that creates it returned.
@@ -52,8 +52,8 @@ impl Region {
         };
         let cluster = Cluster::start(Arc::clone(&run), setup).await?;
         let client = cluster.client(1)?;
-        // What starting costs is over when memory is looked at.
-        tokio::time::sleep(STILL_FOR).await;
+        // Let startup work finish before memory is sampled.
+        tokio::time::sleep(STABLE_FOR).await;
         Ok(Self { cluster, partitions, client, _run: run })
     }
 
@@ -69,7 +69,7 @@ impl Region {
             if begun.elapsed() > LED_MAX {
                 bail!("some partitions of topic {TOPIC} have no leader after {} s", LED_MAX.as_secs());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -101,30 +101,30 @@ impl Region {
                     SPREAD_MAX.as_secs()
                 );
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Waits until no node has a copy of any topic: what was deleted is gone, and takes nothing from what is measured.
+    /// Waits until no node has a replica of any topic, so that deletions do not affect the next measurement.
     pub(super) async fn await_empty(&self) -> Result<()> {
         let begun = Instant::now();
         for id in self.cluster.ids() {
             while self.cluster.ask(id).await?.groups.iter().any(|group| !group.topic.is_empty()) {
                 ensure!(begun.elapsed() < SPREAD_MAX, "node {id} still has replicas of deleted topics");
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
     }
 
-    /// Waits until leaders are spread and have stayed where they are for so long. Returns where that is.
-    pub(super) async fn steady(&self, still_for: Duration) -> Result<BTreeMap<u64, Vec<u32>>> {
+    /// Waits until leadership is balanced and has been stable for `stable_for`. Returns the partitions by leader.
+    pub(super) async fn steady(&self, stable_for: Duration) -> Result<BTreeMap<u64, Vec<u32>>> {
         self.spread().await?;
         let begun = Instant::now();
         let (mut seen, mut since) = (self.led().await?, Instant::now());
-        while since.elapsed() < still_for {
+        while since.elapsed() < stable_for {
             ensure!(begun.elapsed() < SPREAD_MAX, "the leaders of topic {TOPIC} keep moving");
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let now = self.led().await?;
             if now != seen {
                 (seen, since) = (now, Instant::now());
@@ -133,16 +133,16 @@ impl Region {
         Ok(seen)
     }
 
-    /// Waits until the region is at rest.
+    /// Waits until the region is idle.
     pub(super) async fn settle(&self, progress: &ProgressLog) -> Result<()> {
-        let seen = self.steady(STILL_FOR).await?;
+        let seen = self.steady(STABLE_FOR).await?;
         let counts: Vec<String> =
             seen.iter().map(|(node, led)| format!("node {node}: {}", led.len())).collect();
         progress.print(format!("leadership is stable; {}", counts.join(", ")));
         Ok(())
     }
 
-    /// Every node's process.
+    /// The process id of every node.
     pub(super) fn pids(&self) -> Result<BTreeMap<u64, u32>> {
         let mut pids = BTreeMap::new();
         for id in self.cluster.ids() {
@@ -154,12 +154,12 @@ impl Region {
         Ok(pids)
     }
 
-    /// A client of its own, as an application has it.
+    /// Creates a separate client, as an application would.
     pub(super) fn client(&self, seed: u64) -> Result<Client> {
         self.cluster.client(seed)
     }
 
-    /// Where clients reach the nodes.
+    /// The nodes' client addresses.
     pub(super) fn servers(&self) -> String {
         let addresses = self.cluster.ids().into_iter().map(|id| self.cluster.address(id));
         addresses.collect::<Vec<_>>().join(",")

@@ -9,9 +9,9 @@ use crate::ProgressLog;
 use crate::child;
 
 const FEW: u32 = 6;
-/// So many that every partition gets its share of them.
+/// Enough keys to spread evenly over all partitions.
 const KEYS: &str = "100000";
-/// Messages a second of every turn.
+/// Messages per second of each run.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Throughput {
     pub(super) few: Vec<f64>,
@@ -21,7 +21,7 @@ pub(super) struct Throughput {
 }
 
 impl Throughput {
-    /// The mean with many over the mean with few.
+    /// Mean throughput with many partitions, divided by that with few.
     pub(super) fn ratio(&self) -> f64 {
         mean(&self.many) / mean(&self.few)
     }

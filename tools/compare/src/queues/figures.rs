@@ -58,7 +58,7 @@ fn ratios(loads: &[Measured]) -> Vec<Ratio> {
 impl Report {
     pub(super) fn new(machine_before: Machine, loads: Vec<Measured>) -> Self {
         let ratios = ratios(&loads);
-        Self { machine_before, machine_after: Machine::look(), loads, ratios }
+        Self { machine_before, machine_after: Machine::snapshot(), loads, ratios }
     }
 
     /// Whether every load passed its data checks.

@@ -10,20 +10,20 @@ use crate::child::Memory;
 use crate::cluster::{Cluster, Load};
 use crate::ratios::median;
 
-/// How far producers may be ahead of the slowest subscription where what is measured goes all the way.
+/// Maximum number of messages by which producers may lead the slowest subscription in end-to-end loads.
 const AHEAD: &str = "50000";
-/// Keys where they matter.
+/// Number of distinct keys in the key-shared load.
 const KEYS: &str = "10000";
-/// Consumers of one subscription where there are many.
+/// Number of consumers of a shared or key-shared subscription.
 const CONSUMERS: &str = "8";
-/// Room of a consumer of raw batches: some of them from each partition.
+/// Receive queue of a raw-batch consumer, sized for several batches from each partition.
 const BATCH_QUEUE: [&str; 4] = ["--queue", "4096", "--queue-bytes", "4MiB"];
-/// How often what is compared with plain publishing runs in turn with it.
+/// Number of runs in which a load alternates with its baseline.
 const ROUNDS: usize = 3;
-/// How often the memory of nodes is looked at while a load runs.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Interval between samples of the nodes' memory during a load.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A load, and the memory of the node that had most, at its height and in the mean.
+/// A load's result, with the peak and mean of the highest memory use among the nodes.
 #[derive(Debug, Serialize)]
 pub(super) struct Measured {
     pub(super) name: &'static str,
@@ -32,7 +32,7 @@ pub(super) struct Measured {
     pub(super) anonymous_mean_kib: u64,
 }
 
-/// Runs loads, and keeps what they came to.
+/// Runs loads and collects their results.
 pub(super) struct Loads<'a> {
     progress: &'a ProgressLog,
     cluster: &'a Cluster,
@@ -53,7 +53,7 @@ impl<'a> Loads<'a> {
         self.run("publish", "publish", &["--size", "1KiB"]).await
     }
 
-    /// In turn with publishing alone, so that both meet the same minutes.
+    /// Alternates with publishing alone, so that both see the same conditions.
     pub(super) async fn shared(&mut self) -> Result<()> {
         let args = ["--kind", "shared", "--consumers", CONSUMERS, "--ahead", AHEAD];
         for _ in 0..ROUNDS {
@@ -81,7 +81,7 @@ impl<'a> Loads<'a> {
         self.run("many in raw batches", "consume", &all).await
     }
 
-    /// At half of what went all the way, or where that was not measured, a quarter of what is published.
+    /// Runs at half the end-to-end rate or, if that was not measured, at a quarter of the publish rate.
     pub(super) async fn half_load(&mut self) -> Result<()> {
         let mut rate = figure(&self.measured, "shared", "/settled_per_s");
         if rate.is_nan() {
@@ -96,7 +96,7 @@ impl<'a> Loads<'a> {
     pub(super) async fn backlog(&mut self, messages: u64) -> Result<()> {
         let tail = ["--kind", "shared", "--consumers", CONSUMERS, "--ahead", AHEAD];
         let messages = messages.to_string();
-        // As much was published before in both, and nodes differ in nothing but what a subscription waits for.
+        // Both variants publish the same number of messages first; only the subscription's backlog differs.
         let alone = [&tail[..], &["--before", &messages]].concat();
         let beside = [&tail[..], &["--backlog", &messages]].concat();
         for _ in 0..ROUNDS {
@@ -109,22 +109,22 @@ impl<'a> Loads<'a> {
     async fn run(&mut self, name: &'static str, what: &str, args: &[&str]) -> Result<()> {
         let args = [args, &["--duration", &self.duration]].concat();
         let mut memory_most = self.cluster.memory()?;
-        let (mut looks, mut sum_kib) = (1, memory_most.anonymous_kib);
-        let mut look = tokio::time::interval(LOOK_EVERY);
+        let (mut samples, mut sum_kib) = (1, memory_most.anonymous_kib);
+        let mut ticker = tokio::time::interval(POLL_INTERVAL);
         let mut running = std::pin::pin!(self.cluster.bench(what, &args));
         let load = loop {
             tokio::select! {
                 load = &mut running => break load?,
-                _ = look.tick() => {
+                _ = ticker.tick() => {
                     let now = self.cluster.memory()?;
-                    (looks, sum_kib) = (looks + 1, sum_kib + now.anonymous_kib);
+                    (samples, sum_kib) = (samples + 1, sum_kib + now.anonymous_kib);
                     if now.anonymous_kib > memory_most.anonymous_kib {
                         memory_most = now;
                     }
                 }
             }
         };
-        let measured = Measured { name, load, memory_most, anonymous_mean_kib: sum_kib / looks };
+        let measured = Measured { name, load, memory_most, anonymous_mean_kib: sum_kib / samples };
         self.progress.print(format!("{name}: {}", measured.summary()));
         self.measured.push(measured);
         Ok(())
@@ -137,7 +137,7 @@ impl Measured {
         if published.is_nan() { self.load.figure("/messages_per_s") } else { published }
     }
 
-    /// Whether everything was acknowledged, came, and is settled.
+    /// Whether every message was published, received and settled.
     pub(super) fn is_sound(&self) -> bool {
         self.load.is_sound()
     }
@@ -152,7 +152,7 @@ impl Measured {
     }
 }
 
-/// A figure of the loads of a name: the median, where there were several.
+/// The median of the number at `pointer` over all loads called `name`.
 pub(super) fn figure(measured: &[Measured], name: &str, pointer: &str) -> f64 {
     median(measured.iter().filter(|one| one.name == name).map(|one| one.load.figure(pointer)))
 }

@@ -78,7 +78,7 @@ pub(crate) async fn run(args: QueuesArgs) -> Result<()> {
     // Deleted when dropped; `sweep` recognizes the directory of a killed run by its name.
     let prefix = format!("run-{}-", std::process::id());
     let directory = tempfile::Builder::new().prefix(&prefix).tempdir_in(&args.data)?;
-    let machine = Machine::look();
+    let machine = Machine::snapshot();
     progress.print(format!("{} cores, load average {}", machine.cores, machine.load_average));
     let cluster = Cluster::start(&meridian, &std::path::absolute(directory.path())?).await?;
     let mut loads = Loads::new(&progress, &cluster, Duration::from_secs(args.seconds));

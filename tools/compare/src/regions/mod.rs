@@ -22,12 +22,12 @@ use crate::report::Machine;
 use crate::{ProgressLog, child};
 use report::{Figures, Report};
 
-/// Where messages are published, and where they are shipped to.
+/// The source and destination regions.
 const HERE: &str = "here";
 const THERE: &str = "there";
-/// One way, where regions are far from each other.
+/// One-way delay between distant regions.
 const FAR: Duration = Duration::from_millis(50);
-/// How long everything may take to arrive.
+/// Timeout for all messages to be replicated.
 const ARRIVE_MAX: Duration = Duration::from_secs(300);
 
 /// Options of `regions`.
@@ -73,13 +73,13 @@ impl std::fmt::Display for Part {
     }
 }
 
-/// Both regions, linked.
+/// Two linked regions.
 pub(super) struct RegionPair {
     regions: Regions,
-    /// One for everything that is asked of a region: a client of its own for each question would repeat itself.
+    /// The one client for all requests to the source region: new clients with the same seed would repeat requests.
     here: Client,
     program: PathBuf,
-    /// How long a load counts.
+    /// Measured duration of each load.
     seconds: u64,
 }
 
@@ -102,7 +102,7 @@ impl RegionPair {
         self.regions.set_all(Condition { delay: one_way, ..Condition::default() });
     }
 
-    /// Ships nothing, or again.
+    /// Pauses or resumes the link.
     async fn pause(&self, paused: bool) -> Result<()> {
         let there = Region::parse(THERE).context("invalid region name")?;
         let change = LinkChange { paused: Some(paused), ..LinkChange::default() };
@@ -110,7 +110,7 @@ impl RegionPair {
         Ok(())
     }
 
-    /// Waits until nothing of an earlier load is left to be done.
+    /// Waits for the background writes of an earlier load to finish.
     async fn await_idle(&self) {
         let clusters = [HERE, THERE].map(|region| self.regions.cluster(region));
         let pids = || {
@@ -123,7 +123,7 @@ impl RegionPair {
         child::await_idle(pids).await;
     }
 
-    /// Runs a load of `meridian bench` on the region where messages are published.
+    /// Runs a `meridian bench` load on the source region.
     async fn load(&self, what: &str, args: &[&str]) -> Result<Value> {
         self.load_for(self.seconds, what, args).await
     }
@@ -138,7 +138,7 @@ impl RegionPair {
 /// Runs the benchmark and writes its report. Fails if a load had errors or wrong data.
 pub(crate) async fn run(args: RegionsArgs) -> Result<()> {
     let progress = ProgressLog(Instant::now());
-    let machine = Machine::look();
+    let machine = Machine::snapshot();
     progress.print(format!("{} cores, load average {}", machine.cores, machine.load_average));
     let disk = if args.memory { DiskKind::Memory } else { DiskKind::Folder };
     let pair = RegionPair::start(args.seconds, disk).await?;

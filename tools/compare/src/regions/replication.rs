@@ -19,7 +19,7 @@ const PARTITIONS: u32 = 6;
 /// How long a partition may be without a leader.
 const LED_MAX: Duration = Duration::from_secs(30);
 /// How often progress is polled. Each poll makes every leader ask a quorum, so polling faster would add load.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The measured part of a backlog: a link needs a moment to start, and the last frame is never full.
 const COUNTED: (f64, f64) = (0.1, 0.95);
 /// Number of alternating runs, so that both variants see the same conditions.
@@ -44,18 +44,18 @@ fn sound(report: &Value) -> Result<()> {
     Ok(())
 }
 
-/// Lets a topic be in both regions.
+/// Creates a topic in both regions.
 async fn create(pair: &RegionPair, topic: &str) -> Result<()> {
     pair.regions.create_topic(NewTopic::new(topic, PARTITIONS)).await
 }
 
-/// The home of what is shared deletes it in both.
+/// Deletes a topic in its home region, which deletes it in both.
 async fn delete(pair: &RegionPair, topic: &str) -> Result<()> {
     pair.here.admin().delete_topic(topic).await?;
     Ok(())
 }
 
-/// Messages of a topic in a region. A partition may be without a leader for a moment, where a disk hangs.
+/// Counts a topic's messages in a region. Retries, because a disk stall can briefly leave a partition leaderless.
 async fn stored(regions: &Regions, region: &str, topic: &str) -> Result<u64> {
     let cluster = regions.cluster(region)?;
     let mut sum = 0;
@@ -69,9 +69,9 @@ async fn stored(regions: &Regions, region: &str, topic: &str) -> Result<u64> {
     Ok(sum)
 }
 
-/// Publishes at the highest rate while nothing is shipped. Returns what the load reports.
-async fn pile_up(pair: &RegionPair, topic: &str) -> Result<Value> {
-    // A paused link tells nothing of topics either.
+/// Builds a backlog by publishing at the maximum rate with the link paused. Returns the load's report.
+async fn build_backlog(pair: &RegionPair, topic: &str) -> Result<Value> {
+    // A paused link does not replicate topic metadata either.
     pair.pause(false).await?;
     create(pair, topic).await?;
     pair.pause(true).await?;
@@ -107,7 +107,7 @@ async fn ship(pair: &RegionPair, topic: &str, beside: Option<&str>, counts: &Cel
             "only {there} of {all} messages of topic {topic} were replicated in {} s",
             ARRIVE_MAX.as_secs()
         );
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let ((began, first, first_fresh), (ended, last, last_fresh)) =
         from.zip(to).context("nothing was replicated")?;
@@ -122,7 +122,7 @@ async fn ship(pair: &RegionPair, topic: &str, beside: Option<&str>, counts: &Cel
     })
 }
 
-/// Messages that have arrived of a topic that the other region may not know yet.
+/// Counts a topic's messages in the destination region, which may not know the topic yet.
 async fn fresh(pair: &RegionPair, topic: Option<&str>) -> u64 {
     let (Some(topic), Ok(cluster)) = (topic, pair.regions.cluster(THERE)) else { return 0 };
     let mut sum = 0;
@@ -132,7 +132,7 @@ async fn fresh(pair: &RegionPair, topic: Option<&str>) -> u64 {
     sum
 }
 
-/// What was published while the link was paused, near and far in turn.
+/// Measures catch-up after a pause, alternately with and without delay.
 pub(super) async fn backlog(pair: &RegionPair, progress: &ProgressLog, figures: &mut Figures) -> Result<()> {
     for round in 0..DISTANT_ROUNDS {
         let mut places = [(Duration::ZERO, "near"), (FAR, "far")];
@@ -141,7 +141,7 @@ pub(super) async fn backlog(pair: &RegionPair, progress: &ProgressLog, figures: 
         }
         for (one_way, name) in places {
             let topic = &format!("{name}-{round}");
-            let report = pile_up(pair, topic).await?;
+            let report = build_backlog(pair, topic).await?;
             let alone = number(&report, "/messages_per_s")?;
             figures.alone.push(alone);
             pair.distance(one_way);
@@ -159,7 +159,7 @@ pub(super) async fn backlog(pair: &RegionPair, progress: &ProgressLog, figures: 
     Ok(())
 }
 
-/// How far the other region is behind at half of what goes with the link at work.
+/// Measures replication lag at half the maximum replicated rate.
 pub(super) async fn lag(pair: &RegionPair, progress: &ProgressLog, figures: &mut Figures) -> Result<()> {
     pair.distance(FAR);
     let there = pair.servers(THERE)?;
@@ -187,12 +187,12 @@ pub(super) async fn lag(pair: &RegionPair, progress: &ProgressLog, figures: &mut
     Ok(())
 }
 
-/// Publishing at a fifth of the highest rate while a backlog waits, and while it is shipped.
+/// Measures publishing at a fifth of the maximum rate, with the link paused and during catch-up.
 pub(super) async fn beside(pair: &RegionPair, progress: &ProgressLog, figures: &mut Figures) -> Result<()> {
     for round in 0..ROUNDS {
-        // Names of their own: the other region may still know a topic that was just deleted here.
+        // Use new names each round: the other region may still have a topic that was just deleted here.
         let [waits, beside] = ["waits", "beside"].map(|name| format!("{name}-{round}"));
-        let piled = pile_up(pair, &waits).await?;
+        let piled = build_backlog(pair, &waits).await?;
         figures.alone.push(number(&piled, "/messages_per_s")?);
         let rate = figures.highest() * FIFTH;
         let rate_text = format!("{rate:.0}");
@@ -209,10 +209,10 @@ pub(super) async fn beside(pair: &RegionPair, progress: &ProgressLog, figures: &
             report
         };
         let shipping = async {
-            // A link without publishers beside it gives way to nobody.
+            // Wait for the load to start: the link throttles itself only while there are publishers.
             while !stored(&pair.regions, HERE, &beside).await.is_ok_and(|messages| messages > 0) {
                 ensure!(counts.get(), "the load published nothing");
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             ship(pair, &waits, Some(&beside), &counts).await
         };
@@ -242,7 +242,7 @@ pub(super) async fn beside(pair: &RegionPair, progress: &ProgressLog, figures: &
     Ok(())
 }
 
-/// Comparing the chains of many small messages.
+/// Measures an audit of the hash chains of many small messages.
 pub(super) async fn audit(
     pair: &RegionPair,
     progress: &ProgressLog,
@@ -264,7 +264,7 @@ pub(super) async fn audit(
         let (all, begun) = (stored(&pair.regions, HERE, topic).await?, Instant::now());
         while stored(&pair.regions, THERE, topic).await? < all {
             ensure!(begun.elapsed() < ARRIVE_MAX, "not all {all} messages of topic {topic} were replicated");
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     let there = Region::parse(THERE).context("invalid region name")?;

@@ -9,51 +9,51 @@ use serde_json::Value;
 use crate::ratios::{Ratio, median};
 use crate::report::{Machine, print_ratio};
 
-/// A backlog that arrived.
+/// The result of replicating one backlog.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct CatchUp {
     pub(super) messages: u64,
     pub(super) took_s: f64,
-    /// Without the beginning and the end.
+    /// Messages per second, excluding the start and end of the backlog.
     pub(super) per_s: f64,
-    /// What was published meanwhile, and arrived.
+    /// Replication rate of the messages published during catch-up.
     pub(super) fresh_per_s: f64,
-    /// Bytes that passed the wires for it, answers included.
+    /// Bytes transferred between the regions, including responses.
     pub(super) carried_bytes: u64,
 }
 
-/// Publishing at one rate, p99 until the ack with the link paused and while a backlog is shipped.
+/// The p99 publish latency at a fixed rate, with the link paused and during catch-up.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct PublishDuringCatchUp {
     pub(super) published_per_s: f64,
-    /// Of the backlog, and of what is published meanwhile: both are on the way.
+    /// Replication rates of the backlog and of newly published messages, which share the link.
     pub(super) shipped_per_s: f64,
     pub(super) fresh_per_s: f64,
     pub(super) paused_us: f64,
     pub(super) shipping_us: f64,
 }
 
-/// Everything that was measured. Times are microseconds.
+/// All measurements. Latencies are in microseconds.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Figures {
-    /// Messages a second that are published while nothing is shipped, each time.
+    /// Publish rate with the link paused, in messages per second, for each run.
     pub(super) alone: Vec<f64>,
     pub(super) near: Vec<CatchUp>,
     pub(super) far: Vec<CatchUp>,
-    /// Messages a second that are published here and received there.
+    /// Messages per second published in the source region and received in the destination.
     pub(super) linked_per_s: Option<f64>,
-    /// At half of that, p99 until the ack and until the receipt in the other region.
+    /// The p99 latency to the ack and to receipt in the destination, at half of `linked_per_s`.
     pub(super) lag: Option<(f64, f64)>,
     pub(super) one_way_us: f64,
     pub(super) beside: Vec<PublishDuringCatchUp>,
-    /// Messages whose chains were compared, and the seconds that took.
+    /// Number of audited messages, and the audit's duration in seconds.
     pub(super) audit: Option<(u64, f64)>,
-    /// What the loads reported.
+    /// The reports of the loads.
     pub(super) loads: Vec<Value>,
 }
 
 impl Figures {
-    /// The highest rate of publishing without a link.
+    /// The maximum publish rate with the link paused: the median over all runs.
     pub(super) fn highest(&self) -> f64 {
         median(self.alone.iter().copied())
     }
@@ -100,7 +100,7 @@ pub(super) struct Report {
 impl Report {
     pub(super) fn new(machine_before: Machine, figures: Figures) -> Self {
         let ratios = figures.ratios();
-        Self { machine_before, machine_after: Machine::look(), figures, ratios }
+        Self { machine_before, machine_after: Machine::snapshot(), figures, ratios }
     }
 
     pub(super) fn write(&self, path: &Path) -> Result<()> {
