@@ -193,7 +193,7 @@ impl ControlPlane {
                 Err(ProposeError::Indeterminate(why)) => Attempt::Failed(ControlError::Indeterminate(why)),
             };
         }
-        let command = Command::Control(ControlCommand { stamp: UnixMs(0), change: change.clone() });
+        let command = ControlCommand { stamp: UnixMs(0), change: change.clone() };
         let request = pb::ProposeControlRequest {
             command: command.encode(),
             from_node: self.own.0,
@@ -225,7 +225,7 @@ impl ControlPlane {
             let index = group.view().applied().index.unwrap_or(0);
             return Ok(ControlReply { index, result: Err(refusal) });
         }
-        let command = Command::Control(ControlCommand { stamp: group.stamp(), change });
+        let command = Command::from(ControlCommand { stamp: group.stamp(), change });
         match group.propose(&command, ATTEMPT_MAX).await? {
             (_, Reply::Control(reply)) => Ok(reply),
             (_, other) => {
@@ -244,7 +244,7 @@ impl ControlPlane {
             self.links.admit_levels(LevelRange::from_wire(other.level_min, other.level_max))?;
         }
         let change = match Command::decode(request.command) {
-            Ok(Command::Control(command)) => command.change,
+            Ok(Command::Control(entry)) => ControlCommand::decode(&entry).map_err(invalid_command)?.change,
             Ok(Command::Partition(_)) => {
                 return Err(tonic::Status::invalid_argument("not a control command"));
             }

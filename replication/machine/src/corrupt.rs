@@ -35,12 +35,13 @@ pub enum CorruptState {
 }
 
 impl CorruptState {
-    pub(crate) fn row(table: Table, why: &'static str) -> Self {
+    /// A row of `table` that does not decode, or contradicts another.
+    pub fn row(table: Table, why: &'static str) -> Self {
         CorruptState::Row { table, why }
     }
 
     /// Rejects numbers so large that they cannot be real and could overflow later.
-    pub(crate) fn countable(table: Table, numbers: impl IntoIterator<Item = u64>) -> Result<(), Self> {
+    pub fn countable(table: Table, numbers: impl IntoIterator<Item = u64>) -> Result<(), Self> {
         match numbers.into_iter().all(|number| number < COUNT_MAX) {
             true => Ok(()),
             false => Err(CorruptState::Uncountable { table }),

@@ -1,6 +1,6 @@
-//! The replicated state machines of partitions and of the control group.
+//! The replicated state machine of a partition, and the types that it shares with the control machine.
 //!
-//! They are pure and deterministic: `(state, command) -> (reply, effects)`. They use no clock, randomness, disk or
+//! It is pure and deterministic: `(state, command) -> (reply, effects)`. It uses no clock, randomness, disk or
 //! network. Commands carry the leader's timestamp and any random values, and writes are returned as [`Effect`]s. Two
 //! replicas that apply the same commands hold the same rows, byte for byte.
 #![forbid(unsafe_code)]
@@ -10,15 +10,13 @@ mod planted;
 
 pub mod acking;
 pub mod command;
-pub mod control;
 pub mod corrupt;
 pub mod effect;
 pub mod partition;
 pub mod shipping;
 mod wire;
 
-pub use command::{Command, CommandError};
-pub use control::{ControlMachine, ControlReply};
+pub use command::{Command, CommandError, ControlEntry};
 pub use corrupt::CorruptState;
 pub use effect::{Effect, EntryId, IndexRow, Provenance, Row, Table};
 pub use partition::{PartitionMachine, PartitionReply};

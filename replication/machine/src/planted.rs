@@ -6,7 +6,7 @@
 mod switch {
     use std::cell::Cell;
 
-    /// A fault in one of the machines.
+    /// A fault in the partition machine.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum Mutant {
         /// A resent batch is stored a second time.
@@ -125,144 +125,6 @@ mod switch {
         ShipsElsewhereAsOwn,
         /// Origins: a batch's own regions do not narrow its stamp.
         StampNotNarrowed,
-        /// Control: a group id is given twice.
-        ReusesGroup,
-        /// Control: a deleted topic's epochs are given again.
-        ForgetsFloor,
-        /// Control: an opening gives the last epoch again.
-        EpochStays,
-        /// Control: the oldest request is forgotten one too early.
-        ForgetsRequestEarly,
-        /// Control: a repeated request is carried out again.
-        RepeatActsAgain,
-        /// Control: a tenant is answered with another one's request.
-        RequestsCrossTenants,
-        /// Control: "Not formed" is remembered as the answer.
-        RemembersNotFormed,
-        /// Control: the expected version is not compared.
-        VersionIgnored,
-        /// Control: a namespace with topics is deleted.
-        DropsNamespaceInUse,
-        /// Control: a node with a new disk keeps its control replica id.
-        WipedKeepsReplica,
-        /// Control: the replicas on a lost disk keep their ids.
-        WipedKeepsReplicas,
-        /// Control: a replica that is rebuilt on a new disk counts as a founder.
-        ReplacedFounds,
-        /// Control: a topic that is not being deleted is removed.
-        FinishesLive,
-        /// Control: a changed topic is not written.
-        LosesTopicRow,
-        /// Control: a stamp of the control group may go back.
-        ControlStampGoesBack,
-        /// Control: a trim of the log that came late trims again.
-        TrimsLogTwice,
-        /// Control: a trim of the log leaves no segment for lagging replicas.
-        TrimsWholeLog,
-        /// Control: a decommissioned incarnation may rejoin.
-        GoneLifeReturns,
-        /// Control: a refused node loses its `Gone` state.
-        RefusedNodeBegins,
-        /// Control: more nodes leave than the replication factor allows.
-        LeavesTooFew,
-        /// Control: the last node that serves is drained.
-        DrainsTheLast,
-        /// Control: a partition's last serving node is drained.
-        DrainsLastReplica,
-        /// Control: a node is removed while it has a leaving replica.
-        ForgetsReplicaOnItsWay,
-        /// Control: new replicas go to draining nodes although enough others serve.
-        PlacesOnDrained,
-        /// Control: more replicas of a partition move at once than the limit allows.
-        MovesTooMany,
-        /// Control: a replica moves to a node that has a leaving replica of the partition.
-        MovesBack,
-        /// Control: the row of a leaving replica is not written.
-        LosesMoveRow,
-        /// Control: a moved replica counts as a founder.
-        MovedFounds,
-        /// Control: a move is finished for a replica that is not leaving.
-        FinishesOtherMove,
-        /// Control: the moves of a deleted topic stay on the disk.
-        KeepsMoveOfDeleted,
-        /// Control: an id of a subscription is given again.
-        SubscriptionIdByCount,
-        /// Control: the kind of a subscription changes.
-        KindChanges,
-        /// Control: a changed subscription is not written.
-        LosesSubscriptionRow,
-        /// Control: the subscriptions of a deleted topic stay.
-        KeepsSubscriptionOfDeleted,
-        /// Control: the expected version of a subscription is not compared.
-        SubscriptionVersionIgnored,
-        /// Control: dead letters go to another tenant's topic.
-        LettersCrossTenants,
-        /// Control: a subscription may have zero attempts.
-        NoAttempts,
-        /// Control: a retry topic that hands nothing on.
-        RetriesNowhere,
-        /// Control: a topic has one subscription more than it may.
-        OneSubscriptionTooMany,
-        /// Control: the row of a deleted topic's delivery stays.
-        KeepsDeliveryOfDeleted,
-        /// Control: a topic may have a TTL of zero.
-        TtlOfNothing,
-        /// Control: the cluster's region gets another name.
-        RegionRenamed,
-        /// Control: a link is not written.
-        LosesLinkRow,
-        /// Control: the expected version of a link is not compared.
-        LinkVersionIgnored,
-        /// Control: there is one link more than there may be.
-        OneLinkTooMany,
-        /// Control: a link leads to the own region.
-        LinksToItself,
-        /// Control: a link's start position can be changed.
-        ShipsFromElsewhere,
-        /// Control: a link is removed that a namespace needs.
-        CutsNamespaceOff,
-        /// Control: the expected version of a namespace's regions is not compared.
-        RegionsVersionIgnored,
-        /// Control: the row of a deleted namespace's regions stays.
-        KeepsRegionsOfDeleted,
-        /// Control: a namespace replicates to where its messages may not be.
-        ReplicatesForbidden,
-        /// Control: a namespace replicates to a region without a route.
-        RegionOutOfReach,
-        /// Control: a namespace leaves out a region on the way.
-        SetOmitsHop,
-        /// Control: a route table may reuse an epoch.
-        RouteEpochStays,
-        /// Control: a route table may cut off a namespace.
-        RoutesStrand,
-        /// Control: a namespace's delivery settings override a topic's own.
-        NamespaceOverrules,
-        /// Control: a namespace's policy is changed whatever version was expected.
-        PolicyVersionIgnored,
-        /// Control: the policy of a deleted namespace stays.
-        KeepsPolicyOfDeleted,
-        /// Homes: an old version replaces a newer one.
-        HomeBelievesOld,
-        /// Homes: metadata is accepted from any linked region.
-        HomeBelievesAnyone,
-        /// Homes: a home accepts changes after it has handed over.
-        HomeChangesAfterHandover,
-        /// Homes: a change keeps the version.
-        HomeVersionStays,
-        /// Homes: a region forwards metadata that it applied only in part.
-        HomeTellsHalf,
-        /// Homes: a relay passes its own topics on as the home's.
-        HomeTellsStrays,
-        /// Homes: what the new home never knew is deleted.
-        HomeDeletesUnknown,
-        /// Homes: a topic that was deleted and created again is taken for the old one.
-        HomeForgetsBirth,
-        /// Homes: an offer from before a deletion is taken.
-        HomeTakesOldOffers,
-        /// Homes: a home lets messages go where they were forbidden here.
-        HomeWidensResidency,
-        /// Control: another region recreates a deleted replicated subscription.
-        EndedComesBack,
         /// Sharing: consumers of a region that is not the active one settle messages.
         PassiveSettles,
         /// Sharing: refused acks are sent to other regions.
@@ -348,20 +210,6 @@ mod switch {
             Mutant::StampNotNarrowed,
         ];
 
-        /// Every fault in the replication of tenant metadata.
-        pub const HOMES: [Mutant; 10] = [
-            Mutant::HomeBelievesOld,
-            Mutant::HomeBelievesAnyone,
-            Mutant::HomeChangesAfterHandover,
-            Mutant::HomeVersionStays,
-            Mutant::HomeTellsHalf,
-            Mutant::HomeTellsStrays,
-            Mutant::HomeDeletesUnknown,
-            Mutant::HomeForgetsBirth,
-            Mutant::HomeTakesOldOffers,
-            Mutant::HomeWidensResidency,
-        ];
-
         /// Every fault in a partition's replicated subscriptions.
         pub const SHARING: [Mutant; 6] = [
             Mutant::PassiveSettles,
@@ -370,68 +218,6 @@ mod switch {
             Mutant::SeekKeepsAcks,
             Mutant::AdoptsWithoutMoving,
             Mutant::TellsOwnOffsets,
-        ];
-
-        /// Every fault in the control machine.
-        pub const CONTROL: [Mutant; 58] = [
-            Mutant::ReusesGroup,
-            Mutant::ForgetsFloor,
-            Mutant::EpochStays,
-            Mutant::ForgetsRequestEarly,
-            Mutant::RepeatActsAgain,
-            Mutant::RequestsCrossTenants,
-            Mutant::RemembersNotFormed,
-            Mutant::VersionIgnored,
-            Mutant::DropsNamespaceInUse,
-            Mutant::WipedKeepsReplica,
-            Mutant::WipedKeepsReplicas,
-            Mutant::ReplacedFounds,
-            Mutant::FinishesLive,
-            Mutant::LosesTopicRow,
-            Mutant::ControlStampGoesBack,
-            Mutant::TrimsLogTwice,
-            Mutant::TrimsWholeLog,
-            Mutant::GoneLifeReturns,
-            Mutant::RefusedNodeBegins,
-            Mutant::LeavesTooFew,
-            Mutant::DrainsTheLast,
-            Mutant::DrainsLastReplica,
-            Mutant::ForgetsReplicaOnItsWay,
-            Mutant::PlacesOnDrained,
-            Mutant::MovesTooMany,
-            Mutant::MovesBack,
-            Mutant::LosesMoveRow,
-            Mutant::MovedFounds,
-            Mutant::FinishesOtherMove,
-            Mutant::KeepsMoveOfDeleted,
-            Mutant::SubscriptionIdByCount,
-            Mutant::KindChanges,
-            Mutant::LosesSubscriptionRow,
-            Mutant::KeepsSubscriptionOfDeleted,
-            Mutant::SubscriptionVersionIgnored,
-            Mutant::LettersCrossTenants,
-            Mutant::NoAttempts,
-            Mutant::RetriesNowhere,
-            Mutant::OneSubscriptionTooMany,
-            Mutant::KeepsDeliveryOfDeleted,
-            Mutant::TtlOfNothing,
-            Mutant::RegionRenamed,
-            Mutant::LosesLinkRow,
-            Mutant::LinkVersionIgnored,
-            Mutant::OneLinkTooMany,
-            Mutant::LinksToItself,
-            Mutant::ShipsFromElsewhere,
-            Mutant::CutsNamespaceOff,
-            Mutant::RegionsVersionIgnored,
-            Mutant::KeepsRegionsOfDeleted,
-            Mutant::ReplicatesForbidden,
-            Mutant::RegionOutOfReach,
-            Mutant::SetOmitsHop,
-            Mutant::RouteEpochStays,
-            Mutant::RoutesStrand,
-            Mutant::NamespaceOverrules,
-            Mutant::PolicyVersionIgnored,
-            Mutant::KeepsPolicyOfDeleted,
         ];
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use meridian_control::ControlCommand;
 use meridian_machine::{Command, Effect, Table};
 use meridian_model::{GroupId, LogId as HistoryId};
 use meridian_storage::keys::{index, meta, state};
@@ -174,22 +175,26 @@ impl MachineStore {
             Payload::Normal(command) => Some(Command::decode(command.0.clone()).map_err(invalid)?),
             _ => None,
         };
+        let control = match &command {
+            Some(Command::Control(entry)) => Some(ControlCommand::decode(entry).map_err(invalid)?),
+            _ => None,
+        };
         let bytes = match payload {
             Payload::Normal(command) => command.0.len() as u64,
             _ => 0,
         };
-        self.view.change(|machine| match (machine, command) {
-            (Machine::Partition(machine), Some(Command::Partition(command))) => {
+        self.view.change(|machine| match (machine, command, control) {
+            (Machine::Partition(machine), Some(Command::Partition(command)), _) => {
                 Ok(Reply::Partition(machine.apply(at, bytes, &command, effects)))
             }
-            (Machine::Control(machine), Some(Command::Control(command))) => {
+            (Machine::Control(machine), _, Some(command)) => {
                 Ok(Reply::Control(machine.apply(at, &command, effects)))
             }
-            (Machine::Partition(machine), None) => {
+            (Machine::Partition(machine), None, _) => {
                 machine.skip(at, effects);
                 Ok(Reply::Nothing)
             }
-            (Machine::Control(machine), None) => {
+            (Machine::Control(machine), None, _) => {
                 machine.skip(at, effects);
                 Ok(Reply::Nothing)
             }

@@ -21,8 +21,6 @@ pub use relocate::RelocateItem;
 pub use sharing::SharingCommand;
 pub use subscription::{LiveDelayed, SettlePart, StartAt, SubscriptionCommand};
 
-pub use crate::control::{ControlChange, ControlCommand};
-
 use bytes::Bytes;
 
 use crate::wire::OutOfBytes;
@@ -40,7 +38,16 @@ pub enum Command {
     /// A command to a partition.
     Partition(PartitionCommand),
     /// A command to the control group.
-    Control(ControlCommand),
+    Control(ControlEntry),
+}
+
+/// A control command in encoded form. `ControlCommand::decode` in `meridian-control` decodes and validates it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ControlEntry {
+    /// The kind byte of the prefix.
+    pub kind: u8,
+    /// The bytes after the prefix.
+    pub body: Bytes,
 }
 
 impl Command {
@@ -48,11 +55,14 @@ impl Command {
     pub fn encode(&self) -> Bytes {
         match self {
             Command::Partition(command) => command.encode(),
-            Command::Control(command) => command.encode(),
+            Command::Control(entry) => {
+                Bytes::from([&control_prefix(entry.kind)[..], &entry.body[..]].concat())
+            }
         }
     }
 
-    /// Decodes an entry. Batches are slices of `entry`, and are neither copied nor verified.
+    /// Decodes an entry. Batches are slices of `entry`, and are neither copied nor verified. Of a control
+    /// command only the prefix is read: see [`ControlEntry`].
     pub fn decode(entry: Bytes) -> Result<Command, CommandError> {
         let &[version, machine, kind] = entry.first_chunk::<PREFIX_BYTES>().ok_or(CommandError::Truncated)?;
         if version != FORMAT_VERSION {
@@ -60,7 +70,7 @@ impl Command {
         }
         match machine {
             MACHINE_PARTITION => PartitionCommand::decode(kind, entry).map(Command::Partition),
-            MACHINE_CONTROL => ControlCommand::decode(kind, &entry[PREFIX_BYTES..]).map(Command::Control),
+            MACHINE_CONTROL => Ok(Command::Control(ControlEntry { kind, body: entry.slice(PREFIX_BYTES..) })),
             _ => Err(CommandError::Machine(machine)),
         }
     }
@@ -90,19 +100,13 @@ impl From<SharingCommand> for PartitionCommand {
     }
 }
 
-impl From<ControlCommand> for Command {
-    fn from(command: ControlCommand) -> Self {
-        Command::Control(command)
-    }
-}
-
 /// The prefix of a partition's command.
 fn partition_prefix(kind: u8) -> [u8; PREFIX_BYTES] {
     [FORMAT_VERSION, MACHINE_PARTITION, kind]
 }
 
 /// The prefix of a control command.
-pub(crate) fn control_prefix(kind: u8) -> [u8; PREFIX_BYTES] {
+fn control_prefix(kind: u8) -> [u8; PREFIX_BYTES] {
     [FORMAT_VERSION, MACHINE_CONTROL, kind]
 }
 

@@ -4,7 +4,7 @@
 //! each batch of an append can be found by its position.
 
 use bytes::Bytes;
-use meridian_control::ControlChange;
+use meridian_control::{ControlChange, ControlCommand};
 use meridian_geo_protocol::{RouteEpoch, SkipReason};
 use meridian_machine::Command;
 use meridian_machine::command::{
@@ -27,19 +27,34 @@ const AHEAD_BYTES: usize = 1024 * 1024;
 /// The input is an entry's payload.
 pub(super) fn check(input: &[u8]) -> Verdict {
     let entry = Bytes::copy_from_slice(input);
-    let decoded = memory::within(AHEAD_BYTES + room(input, 64), || Command::decode(entry.clone()));
-    let Ok(command) = decoded else {
+    let decoded = memory::within(AHEAD_BYTES + room(input, 64), || decode(entry.clone()));
+    let Ok((command, control)) = decoded else {
         assert!(append_batches(&entry).is_err(), "what is no command holds no batches");
         return Verdict::Refused;
     };
-    let again = command.encode();
-    match &command {
-        Command::Partition(_) => assert_eq!(again, entry, "a partition's command has one spelling"),
-        Command::Control(control) => assert_names(&control.change),
+    match control {
+        None => {
+            let again = command.encode();
+            assert_eq!(again, entry, "a partition's command has one spelling");
+            assert_eq!(Command::decode(again).as_ref(), Ok(&command));
+        }
+        Some(control) => {
+            assert_names(&control.change);
+            assert_eq!(super::control::decode_command(control.encode()), Some(control));
+        }
     }
-    assert_eq!(Command::decode(again).as_ref(), Ok(&command));
     assert_batches(&command, &entry);
     Verdict::Understood
+}
+
+/// Decodes an entry as a replica does, including the control command that it may hold.
+fn decode(entry: Bytes) -> Result<(Command, Option<ControlCommand>), CommandError> {
+    let command = Command::decode(entry)?;
+    let control = match &command {
+        Command::Control(entry) => Some(ControlCommand::decode(entry)?),
+        Command::Partition(_) => None,
+    };
+    Ok((command, control))
 }
 
 fn assert_batches(command: &Command, entry: &Bytes) {

@@ -31,16 +31,22 @@ pub(super) fn check(input: &[u8]) -> Verdict {
     )
 }
 
+/// The control command in an entry, if it holds a valid one.
+pub(super) fn decode_command(entry: Bytes) -> Option<ControlCommand> {
+    let Ok(Command::Control(entry)) = Command::decode(entry) else { return None };
+    ControlCommand::decode(&entry).ok()
+}
+
 /// Applies one entry, and looks at everything that can be seen.
 fn apply(machine: &mut ControlMachine, entry: Option<&Bytes>) -> Vec<Effect> {
     let applied = machine.last_applied();
     let at = EntryId { term: applied.term, index: applied.index + 1 };
     let mut effects = Vec::new();
-    match entry.map(|entry| Command::decode(entry.clone())) {
-        Some(Ok(Command::Control(command))) => {
+    match entry.cloned().and_then(decode_command) {
+        Some(command) => {
             machine.apply(at, &command, &mut effects);
         }
-        _ => machine.skip(at, &mut effects),
+        None => machine.skip(at, &mut effects),
     }
     let partitions = machine.topics().map(|topic| topic.partitions.len()).sum::<usize>();
     assert_eq!(machine.groups_count(), partitions, "a group is one partition of one topic");
@@ -168,7 +174,7 @@ pub(super) fn commands() -> Vec<Command> {
     let subscribed = subscriptions(&flights, &topic("short-lived"), &topic("acme/air/dead"));
     let changes = begun.into_iter().chain(subscribed).chain(linked).chain(ended);
     let stamped = changes.zip(1_700_000_000_000..);
-    stamped.map(|(change, at)| Command::Control(ControlCommand { stamp: UnixMs(at), change })).collect()
+    stamped.map(|(change, at)| Command::from(ControlCommand { stamp: UnixMs(at), change })).collect()
 }
 
 /// All of that life as entries, then as a checkpoint after every fourth of them with the rest as entries.

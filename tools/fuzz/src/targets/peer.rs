@@ -5,7 +5,6 @@
 
 mod seeds;
 
-use meridian_machine::Command;
 use meridian_model::GroupId;
 use meridian_proto::internal::{self as pb, call, send_snapshot_request::Part};
 use meridian_proto::{geo, requests};
@@ -140,7 +139,7 @@ fn row(sent: pb::SnapshotRow) -> bool {
 
 fn propose(bytes: &[u8]) -> Verdict {
     let Some(request) = decode::<pb::ProposeControlRequest>(bytes) else { return Verdict::Refused };
-    met(matches!(Command::decode(request.command), Ok(Command::Control(_))))
+    met(super::control::decode_command(request.command).is_some())
 }
 
 fn fence(bytes: &[u8]) -> Verdict {

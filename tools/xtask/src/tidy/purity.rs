@@ -24,14 +24,22 @@ const IMPURE: [&str; 12] = [
 ];
 
 /// Directories of crates with no dependency on [`IMPURE`].
-const PURE: [&str; 6] =
-    ["model", "replication/machine", "geo/protocol", "node/consume/core", "jepsen/history", "jepsen/checker"];
+const PURE: [&str; 7] = [
+    "model",
+    "replication/machine",
+    "replication/control",
+    "geo/protocol",
+    "node/consume/core",
+    "jepsen/history",
+    "jepsen/checker",
+];
 
 /// Directories of crates where clocks and unordered maps are banned: the pure ones that decide what is stored, and
 /// those that run inside the simulator. The checker may measure its own time and look things up by hash.
-const DETERMINISTIC: [&str; 10] = [
+const DETERMINISTIC: [&str; 11] = [
     "model",
     "replication/machine",
+    "replication/control",
     "geo/protocol",
     "replication/storage",
     "replication/raft",
