@@ -16,6 +16,8 @@ use rcgen::{
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
+use crate::output::outln;
+
 /// Options of `certificates`.
 #[derive(Args)]
 pub(crate) struct CertificatesArgs {
@@ -81,21 +83,21 @@ fn make(args: &CertificatesArgs) -> Result<(), CertificatesError> {
     for client in &args.client {
         sign(args, &ca, client, Vec::new(), &[ExtendedKeyUsagePurpose::ClientAuth])?;
     }
-    println!(
+    outln!(
         "{} now contains ca.pem and certificates for {} nodes and {} clients.",
         folder.display(),
         args.nodes,
         args.client.len()
     );
-    println!();
-    println!("Configuration for node 1:");
-    println!("  [tls]");
+    outln!();
+    outln!("Configuration for node 1:");
+    outln!("  [tls]");
     for (key, file) in [("certificate", "node-1.pem"), ("key", "node-1.key"), ("ca", "ca.pem")] {
-        println!("  {key} = {:?}", folder.join(file).display().to_string());
+        outln!("  {key} = {:?}", folder.join(file).display().to_string());
     }
-    println!();
-    println!("Clients: meridian --tls-ca {} ...", folder.join("ca.pem").display());
-    println!("Anyone with ca.key can impersonate any node: do not store it on the nodes.");
+    outln!();
+    outln!("Clients: meridian --tls-ca {} ...", folder.join("ca.pem").display());
+    outln!("Anyone with ca.key can impersonate any node: do not store it on the nodes.");
     Ok(())
 }
 

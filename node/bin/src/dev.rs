@@ -14,6 +14,7 @@ use meridian_net::descriptors::Budget;
 use meridian_server::NodeError;
 use meridian_server::telemetry::logs;
 
+use crate::output::outln;
 use crate::serve::{self, Cleanup, Opened, ServeError};
 
 /// Options of `dev`.
@@ -139,7 +140,7 @@ async fn run_cluster(args: &DevArgs, opened: &mut Vec<Opened>) -> Result<(), Ser
             args.print_regions_banner();
         }
     }
-    println!("Stop it with Ctrl-C; the data is kept.");
+    outln!("Stop it with Ctrl-C; the data is kept.");
     let failure = {
         let failures = nodes.iter_mut().map(|node| Box::pin(node.failed()));
         tokio::select! {
@@ -161,17 +162,17 @@ impl DevArgs {
     /// Prints the addresses and example commands for a single region.
     fn print_banner(&self) {
         let first = self.address(0, 1, ListenerKind::Client);
-        println!("A cluster of {} is running; its data is in {}.", count(self.nodes), self.data.display());
-        println!();
-        println!("  clients      {first}");
-        println!("  metrics      http://{}/metrics", self.address(0, 1, ListenerKind::Metrics));
-        println!();
-        println!("Try in another terminal:");
+        outln!("A cluster of {} is running; its data is in {}.", count(self.nodes), self.data.display());
+        outln!();
+        outln!("  clients      {first}");
+        outln!("  metrics      http://{}/metrics", self.address(0, 1, ListenerKind::Metrics));
+        outln!();
+        outln!("Try in another terminal:");
         let server = if self.port == 7171 { String::new() } else { format!(" --server {first}") };
-        println!("  meridian{server} topic create hello");
-        println!("  echo 'hello, world' | meridian{server} publish hello");
-        println!("  meridian{server} read hello");
-        println!();
+        outln!("  meridian{server} topic create hello");
+        outln!("  echo 'hello, world' | meridian{server} publish hello");
+        outln!("  meridian{server} read hello");
+        outln!();
     }
 }
 

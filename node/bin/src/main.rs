@@ -4,6 +4,7 @@ mod allocator;
 mod certificates;
 mod dev;
 mod floor;
+mod output;
 mod recover;
 #[cfg(test)]
 mod reference;
@@ -63,7 +64,9 @@ enum Command {
 fn main() -> ExitCode {
     let args = Args::parse();
     if let Command::Completions { shell } = args.command {
-        clap_complete::generate(shell, &mut Args::command(), "meridian", &mut std::io::stdout());
+        let mut script = Vec::new();
+        clap_complete::generate(shell, &mut Args::command(), "meridian", &mut script);
+        output::outln!("{}", String::from_utf8_lossy(&script).trim_end());
         return ExitCode::SUCCESS;
     }
     if let Command::Certificates(certificates) = &args.command {

@@ -7,6 +7,8 @@ use meridian_cluster::data_dir::{self, DataDir, DataDirError};
 use meridian_config::Config;
 use meridian_model::NodeId;
 
+use crate::output::outln;
+
 /// The options of `meridian recover`.
 #[derive(clap::Args)]
 pub(crate) struct RecoverArgs {
@@ -49,14 +51,14 @@ fn recover(config: &Config, args: &RecoverArgs) -> Result<(), DataDirError> {
         DataDir::open(path, NodeId(config.node.id), &config.cluster.name, super::serve::random_u128)?;
     if let Some(name) = &args.restore {
         let aside = directory.restore(name)?;
-        println!("Restored {name}; the previous data was moved to {}.", aside.display());
-        println!("Start the node. If the data is still corrupt, it will be quarantined again.");
+        outln!("Restored {name}; the previous data was moved to {}.", aside.display());
+        outln!("Start the node. If the data is still corrupt, it will be quarantined again.");
         return Ok(());
     }
     if args.rejoin {
         data_dir::note_rejoining(path).map_err(io)?;
-        println!("At its next start this node requests new replicas without waiting for quorums.");
-        println!("Groups that need the quarantined data for a quorum will remain unavailable.");
+        outln!("At its next start this node requests new replicas without waiting for quorums.");
+        outln!("Groups that need the quarantined data for a quorum will remain unavailable.");
         return Ok(());
     }
     list(path).map_err(io)
@@ -65,7 +67,7 @@ fn recover(config: &Config, args: &RecoverArgs) -> Result<(), DataDirError> {
 fn list(path: &Path) -> std::io::Result<()> {
     let found = data_dir::quarantines(path)?;
     if found.is_empty() {
-        println!("No quarantined data in {}.", path.display());
+        outln!("No quarantined data in {}.", path.display());
         return Ok(());
     }
     let replaced = data_dir::replaced_through(path);
@@ -75,12 +77,12 @@ fn list(path: &Path) -> std::io::Result<()> {
             false => "",
         };
         match std::fs::read_to_string(aside.join("WHY")) {
-            Ok(why) => println!("quarantine-{number}  one replica: {}{of_use}", why.trim()),
-            Err(_) => println!("quarantine-{number}  all data of this node{of_use}"),
+            Ok(why) => outln!("quarantine-{number}  one replica: {}{of_use}", why.trim()),
+            Err(_) => outln!("quarantine-{number}  all data of this node{of_use}"),
         }
     }
     if !data_dir::is_rejoining(path) {
-        println!(
+        outln!(
             "If a group has no quorum without this data, repair it and use `--restore quarantine-N`, \
              or abandon it with `--rejoin`."
         );

@@ -14,6 +14,8 @@ use meridian_raft::unsafe_recovery::{self, Fence, StoredGroup};
 use meridian_storage::rocks::RocksOptions;
 use meridian_storage::{Engine, EngineError, RocksEngine, WriteSet};
 
+use crate::output::outln;
+
 /// The options of `meridian unsafe-recover`.
 #[derive(clap::Args)]
 pub(crate) struct UnsafeRecoverArgs {
@@ -108,7 +110,7 @@ fn recover_stored(
     let nodes: BTreeSet<NodeId> = lost.keys().copied().collect();
     let remains: Vec<StoredGroup> = unsafe_recovery::stored_groups(engine)?;
     let stuck: Vec<&StoredGroup> = remains.iter().filter(|of| !of.survives(&nodes)).collect();
-    println!(
+    outln!(
         "{} of {} replicas on this node have no majority without {}.",
         stuck.len(),
         remains.len(),
@@ -119,7 +121,7 @@ fn recover_stored(
         let alone = of
             .force_sole_voter(own, LogId(super::serve::random_u128().to_be_bytes()))
             .filter(|_| !args.fence_only);
-        println!("  {}: {}", name_of(&control, of.group), verdict(of, own, &nodes, alone.is_some()));
+        outln!("  {}: {}", name_of(&control, of.group), verdict(of, own, &nodes, alone.is_some()));
         alone.into_iter().for_each(|one| one.writes().iter().cloned().for_each(|write| set.push(write)));
     }
     let goes_on_alone = !set.is_empty();
@@ -127,15 +129,15 @@ fn recover_stored(
     let mut fence = Fence::of_stopped(&**engine)?;
     fence.lives.extend(lost);
     fence.store(&mut set)?;
-    println!("{} will be fenced until they return with an empty data directory.", named(&nodes));
+    outln!("{} will be fenced until they return with an empty data directory.", named(&nodes));
     if !args.i_accept_that_acknowledged_messages_may_be_lost {
-        println!("\nNothing was changed. {WARNING}");
-        println!("To apply the recovery, add --i-accept-that-acknowledged-messages-may-be-lost.");
+        outln!("\nNothing was changed. {WARNING}");
+        outln!("To apply the recovery, add --i-accept-that-acknowledged-messages-may-be-lost.");
         return Ok(());
     }
     engine.write(&[set], true)?;
-    println!("\nDone. {WARNING}");
-    println!("Start this node. Then start the lost nodes with empty data directories, or decommission them.");
+    outln!("\nDone. {WARNING}");
+    outln!("Start this node. Then start the lost nodes with empty data directories, or decommission them.");
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use meridian_sdk::admin::{LinkToken, NewLink};
 use meridian_sdk::{Client, ClientConfig, Error, Region};
 
 use super::{DevArgs, ListenerKind, count};
+use crate::output::outln;
 
 const NAMES: [&str; 3] = ["eu", "us", "ap"];
 /// The token of every link. It need not be secret, because all listeners are on loopback.
@@ -54,19 +55,19 @@ impl DevArgs {
     /// Prints the addresses and example commands for several regions.
     pub(super) fn print_regions_banner(&self) {
         let (regions, nodes) = (self.regions, count(self.nodes));
-        println!("{regions} regions of {nodes} each are running; their data is in {}.", self.data.display());
-        println!();
+        outln!("{regions} regions of {nodes} each are running; their data is in {}.", self.data.display());
+        outln!();
         for region in 0..regions {
-            println!("  {}           {}", name(region), self.address(region, 1, ListenerKind::Client));
+            outln!("  {}           {}", name(region), self.address(region, 1, ListenerKind::Client));
         }
-        println!();
-        println!("Try in another terminal (topics created in the first region appear in all regions):");
+        outln!();
+        outln!("Try in another terminal (topics created in the first region appear in all regions):");
         let (here, there) =
             (self.address(0, 1, ListenerKind::Client), self.address(1, 1, ListenerKind::Client));
-        println!("  meridian --server {here} topic create hello");
-        println!("  echo 'hello, world' | meridian --server {here} publish hello");
-        println!("  meridian --server {there} read hello");
-        println!("  meridian --server {here} geo status");
-        println!();
+        outln!("  meridian --server {here} topic create hello");
+        outln!("  echo 'hello, world' | meridian --server {here} publish hello");
+        outln!("  meridian --server {there} read hello");
+        outln!("  meridian --server {here} geo status");
+        outln!();
     }
 }

@@ -4,6 +4,7 @@ mod admin_listener;
 mod attacks;
 mod bench;
 mod callers;
+mod closed_stdout;
 mod cluster;
 mod delayed;
 mod descriptors;

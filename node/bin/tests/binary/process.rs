@@ -33,6 +33,13 @@ pub(crate) fn run_with(arguments: &[&str], input: &[u8]) -> Output {
     child.wait_with_output().expect("it ends")
 }
 
+/// Runs a command to completion with its standard output on a pipe that has no reader.
+pub(crate) fn run_with_closed_stdout(arguments: &[&str]) -> Output {
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    meridian().args(arguments).stdout(writer).output().expect("it starts")
+}
+
 /// Asserts that a command succeeded and returns its standard output.
 pub(crate) fn stdout_of(output: &Output) -> String {
     assert!(output.status.success(), "{output:?}");
