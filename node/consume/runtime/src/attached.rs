@@ -56,6 +56,18 @@ pub(crate) enum PartitionInput {
     SettledElsewhere(SubscriptionId),
 }
 
+impl PartitionInput {
+    /// The attachment from which the input came, if any.
+    pub(crate) fn attachment(&self) -> Option<AttachmentId> {
+        match self {
+            Self::Attach { attachment, .. }
+            | Self::Request { attachment, .. }
+            | Self::Left { attachment, .. } => Some(*attachment),
+            Self::SettledElsewhere(_) => None,
+        }
+    }
+}
+
 /// Sends a consumer's requests to the partition's task.
 #[derive(Clone)]
 pub struct RequestSender {

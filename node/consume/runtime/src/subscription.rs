@@ -62,16 +62,21 @@ impl ServedSubscription {
     }
 
     /// Buffers the input while the dispatcher starts; otherwise returns it.
+    ///
+    /// If the buffer is full, the input's attachment is closed and none of its inputs takes effect. The consumer's
+    /// session then refuses its pending requests as retryable, and attaches again.
     pub(crate) fn wait(&mut self, input: PartitionInput) -> Option<PartitionInput> {
-        match &mut self.state {
-            State::Dispatching(_) => Some(input),
-            // The buffer is full. Dropping an attach closes its response channel, and the consumer attaches again.
-            State::Beginning(waiting) if waiting.len() >= WAITING_MAX => None,
-            State::Beginning(waiting) => {
-                waiting.push(input);
-                None
-            }
+        let State::Beginning(waiting) = &mut self.state else { return Some(input) };
+        let attachment = input.attachment();
+        let is_same = |other: &PartitionInput| other.attachment() == attachment;
+        if waiting.len() >= WAITING_MAX {
+            // Dropping the attach closes the response channel.
+            waiting.retain(|other| !is_same(other));
+        } else if matches!(input, PartitionInput::Attach { .. }) || waiting.iter().any(is_same) {
+            // Inputs of a closed attachment would be ignored later, so they take no space.
+            waiting.push(input);
         }
+        None
     }
 
     /// The id of the log, or `None` while the dispatcher starts.
@@ -90,5 +95,45 @@ impl ServedSubscription {
     /// Schedules a tick no later than `at`.
     pub(crate) fn wake(&mut self, at: UnixMs) {
         self.wake_at = Some(self.wake_at.map_or(at, |before| before.min(at)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_consume_core::subscription::Join;
+    use meridian_model::subscription::SubscriptionKind;
+    use meridian_model::{GroupId, SubscriptionId};
+    use meridian_proto::v1::SubscribeHeartbeat;
+    use meridian_proto::v1::subscribe_request::Request;
+
+    use super::*;
+    use crate::attached::Attach;
+
+    fn attach(served: &mut ServedSubscription, number: u64) -> (AttachmentId, mpsc::Receiver<Response>) {
+        let (subscription, consumer) = (SubscriptionId(1), ConsumerId::from_u128(u128::from(number)));
+        let attachment = AttachmentId { subscription, consumer, number };
+        let (kind, ranges, holds) = (SubscriptionKind::Shared, Vec::new(), Vec::new());
+        let join = Join { consumer, kind, priority: 0, ranges, holds, seek_epoch: 0, batches: false };
+        let attach =
+            Attach { group: GroupId(3), subscription, join, source: 1, batches: false, places_only: false };
+        let (responses, receiver) = mpsc::channel(1);
+        let input = PartitionInput::Attach { attachment, attach: Box::new(attach), responses };
+        assert!(served.wait(input).is_none());
+        (attachment, receiver)
+    }
+
+    #[test]
+    fn starting_dispatcher_closes_the_attachment_that_overflows_its_buffer() {
+        let mut served = ServedSubscription::new(1);
+        let (quiet, quiet_responses) = attach(&mut served, 1);
+        let (busy, busy_responses) = attach(&mut served, 2);
+        for _ in 0..WAITING_MAX {
+            let request = Box::new(Request::Heartbeat(SubscribeHeartbeat {}));
+            assert!(served.wait(PartitionInput::Request { attachment: busy, request }).is_none());
+        }
+        assert!(busy_responses.is_closed());
+        assert!(!quiet_responses.is_closed());
+        let State::Beginning(waiting) = &served.state else { panic!("the dispatcher has not started") };
+        assert_eq!(waiting.iter().map(PartitionInput::attachment).collect::<Vec<_>>(), [Some(quiet)]);
     }
 }
