@@ -202,14 +202,19 @@ impl PartitionTask {
     }
 
     fn due(&mut self, id: SubscriptionId, fetch: FetchId, page: Page) {
-        let event = match page {
+        match page {
             Ok((DelayedPage { batches, next, due_next }, acked)) => match self.keep(batches, &acked) {
-                Ok(batches) => Event::Due { fetch, batches, next, due_next },
-                Err(_) => Event::FetchFailed(fetch),
+                Ok(batches) => self.event(id, Event::Due { fetch, batches, next, due_next }),
+                Err(error) => self.decode_failed(id, fetch, &error),
             },
-            Err(_) => Event::FetchFailed(fetch),
-        };
-        self.event(id, event);
+            Err(error) => {
+                tracing::debug!(
+                    group = %self.group, subscription = %id, %error,
+                    "fetch of delayed messages failed and will be retried"
+                );
+                self.event(id, Event::FetchFailed(fetch));
+            }
+        }
     }
 
     fn keep(
