@@ -48,7 +48,7 @@ impl fmt::Display for Divergence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "at offset {} the local head is {:?} and the remote head is {:?}",
+            "at offset {} the destination's head is {:?} and the sender's head is {:?}",
             self.at, self.ours, self.theirs
         )
     }

@@ -226,8 +226,8 @@ impl Shipper {
         let Phase::Shipping(head) = self.phase else {
             return Vec::new();
         };
-        if let Some(ours) = reading.before.filter(|ours| *ours != head && !planted!(HeadNotCompared)) {
-            return self.stop(Stopped::Diverged(Divergence { at: self.next, ours, theirs: head }));
+        if let Some(sender) = reading.before.filter(|sender| *sender != head && !planted!(HeadNotCompared)) {
+            return self.stop(Stopped::Diverged(Divergence { at: self.next, ours: head, theirs: sender }));
         }
         if reading.pieces.is_empty() {
             // The source has less than it reported. Wait for a new end offset, since reading again would busy-loop.
