@@ -57,15 +57,20 @@ impl Reconciler {
         });
         for step in planned.unwrap_or_default() {
             let change = match step {
-                BalanceStep::Replica { group, from, to } => {
-                    tracing::info!(%group, %from, %to, "moving a replica");
-                    ControlChange::MoveReplica { group, from, to }
-                }
+                BalanceStep::Replica { group, from, to } => ControlChange::MoveReplica { group, from, to },
                 BalanceStep::Leader { group, to } => ControlChange::PreferLeader { group, node: to },
             };
-            if let Err(error) = self.control.propose_here(change).await {
-                tracing::debug!(%error, "cannot propose a balancing step");
-                return;
+            match self.control.propose_here(change).await.map(|reply| reply.result) {
+                Ok(Ok(_)) => {
+                    if let BalanceStep::Replica { group, from, to } = step {
+                        tracing::info!(%group, %from, %to, "moving a replica");
+                    }
+                }
+                Ok(Err(refusal)) => tracing::debug!(%refusal, ?step, "a balancing step was refused"),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot propose a balancing step");
+                    return;
+                }
             }
         }
     }
@@ -86,8 +91,10 @@ impl Reconciler {
             if group.members().0.contains_key(&replica) || !has_heard {
                 continue;
             }
-            match self.control.propose_here(ControlChange::ForgetNode { node }).await {
-                Ok(_) => tracing::info!(%node, "node removed from the cluster"),
+            let reply = self.control.propose_here(ControlChange::ForgetNode { node }).await;
+            match reply.map(|reply| reply.result) {
+                Ok(Ok(_)) => tracing::info!(%node, "node removed from the cluster"),
+                Ok(Err(refusal)) => tracing::debug!(%refusal, %node, "the node's removal was refused"),
                 Err(error) => tracing::debug!(%error, %node, "cannot remove the decommissioned node"),
             }
         }

@@ -54,10 +54,11 @@ impl Reconciler {
         if open.entries() < CONTROL_SEGMENT_ENTRIES && open.bytes < CONTROL_SEGMENT_BYTES {
             return Ok(());
         }
-        match self.control.propose_here(ControlChange::TrimLog { closed }).await {
-            Ok(reply) => {
-                tracing::info!(?reply, entries = open.entries(), "trimmed the control group's log")
+        match self.control.propose_here(ControlChange::TrimLog { closed }).await.map(|reply| reply.result) {
+            Ok(Ok(done)) => {
+                tracing::info!(?done, entries = open.entries(), "trimmed the control group's log")
             }
+            Ok(Err(refusal)) => tracing::debug!(%refusal, "trimming the control group's log was refused"),
             Err(error) => tracing::debug!(%error, "cannot trim the control group's log"),
         }
         Ok(())
