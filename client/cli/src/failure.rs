@@ -47,13 +47,17 @@ impl Failure {
         }
     }
 
-    /// Prints the failure to the error stream.
-    pub(crate) fn print(&self, output: Output, console: &mut Console) {
+    /// Prints the failure to the error stream. `resource` is added to [`Error::Closed`], which does not name one.
+    pub(crate) fn print(&self, resource: Option<&str>, output: Output, console: &mut Console) {
         let (reason, message, retryable, hint) = match self {
             Failure::OutputClosed => return,
             Failure::Local { message, hint } => ("LOCAL", message.clone(), false, hint.clone()),
             Failure::TooSlow { message, hint } => ("TOO_SLOW", message.clone(), true, hint.clone()),
             Failure::Client(error) => (error.reason(), error.to_string(), error.retryable(), error.hint()),
+        };
+        let message = match (self, resource) {
+            (Failure::Client(Error::Closed), Some(resource)) => format!("{message} ({resource})"),
+            _ => message,
         };
         match output {
             Output::Human => {

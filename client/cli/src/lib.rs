@@ -79,14 +79,26 @@ pub async fn run(command: ClientCommand, global: GlobalArgs) -> ExitCode {
 
 /// Runs a command on the given console and returns the exit code.
 pub async fn run_on(command: ClientCommand, global: GlobalArgs, console: &mut Console) -> u8 {
+    let resource = opened_resource(&command);
     let outcome = execute(command, &global, console).await.and_then(|()| Ok(console.flush()?));
     match outcome {
         Ok(()) => 0,
         Err(failure) => {
             let _ = console.flush();
-            failure.print(global.output, console);
+            failure.print(resource.as_deref(), global.output, console);
             failure.exit_code()
         }
+    }
+}
+
+/// Names the resource on which a command opens a producer or a consumer.
+fn opened_resource(command: &ClientCommand) -> Option<String> {
+    match command {
+        ClientCommand::Publish(args) => Some(format!("topic {}", args.topic)),
+        ClientCommand::Subscribe(args) => {
+            Some(format!("subscription {:?}, topic {}", args.subscription, args.topics.join(", topic ")))
+        }
+        _ => None,
     }
 }
 

@@ -9,5 +9,6 @@ pub mod failures;
 pub mod forward;
 pub mod probe;
 pub mod reconcile;
+pub mod resource;
 pub mod routing;
 pub mod storage_format;

@@ -82,7 +82,7 @@ impl ForwardedStream {
             return;
         };
         self.relays.remove(&node);
-        fail(&self.answers, pending.batch.correlation, unreachable(node)).await;
+        fail(&self.answers, &self.topic, &pending.batch, unreachable(node)).await;
         let _ = self.returns.0.send(pending.returned(node, RelayOutcome::Lost));
     }
 
@@ -123,7 +123,7 @@ impl ForwardedStream {
                 self.in_flight -= 1;
             }
             RelayOutcome::Redirected(leader, pending) if leader == self.routing.own => {
-                fail(&self.answers, pending.batch.correlation, moved()).await;
+                fail(&self.answers, &self.topic, &pending.batch, moved()).await;
                 self.in_flight -= 1;
             }
             RelayOutcome::Redirected(leader, pending) => {

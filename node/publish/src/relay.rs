@@ -9,6 +9,7 @@ use std::time::Duration;
 use meridian_cluster::forward::{
     Forwarder, broken, forwarded, may_retry_elsewhere, moved, named, not_found_as_unavailable, unreachable,
 };
+use meridian_cluster::resource::Resource;
 use meridian_cluster::routing::Routing;
 use meridian_model::{GroupId, NodeId};
 use meridian_proto::v1::publish_stream_request::Request as Sent;
@@ -68,10 +69,11 @@ pub(crate) fn refusal(correlation: u64, failure: Failure) -> PublishStreamRespon
     PublishStreamResponse { response: Some(Answer::Failure(failure)) }
 }
 
-/// Sends the client the failure of a batch.
-pub(crate) async fn fail(answers: &ResponseSender, correlation: u64, failure: Failure) {
+/// Sends the client the failure of a batch, labelled with its topic and partition.
+pub(crate) async fn fail(answers: &ResponseSender, topic: &str, batch: &PublishBatch, failure: Failure) {
+    let failure = Resource::topic(topic).partition(batch.partition).label(failure);
     // The client may have disconnected.
-    let _ = answers.send(Ok(refusal(correlation, failure))).await;
+    let _ = answers.send(Ok(refusal(batch.correlation, failure))).await;
 }
 
 /// Relays batches to one leader until either side ends. Batches sent but unanswered by then are indeterminate.
@@ -104,15 +106,15 @@ impl Relay {
         queue.close();
         // Receive until the queue ends: a send may still be in progress.
         while let Some(pending) = queue.recv().await {
-            fail(&self.answers, pending.batch.correlation, unsent.clone()).await;
+            fail(&self.answers, &self.topic, &pending.batch, unsent.clone()).await;
             self.report(
                 &pending,
                 if may_retry_elsewhere(&unsent) { RelayOutcome::Lost } else { RelayOutcome::Answered },
             );
         }
-        for (correlation, pending) in std::mem::take(&mut self.unanswered) {
+        for pending in std::mem::take(&mut self.unanswered).into_values() {
             let failure = Failure::new(ErrorReason::Indeterminate, broken(self.node));
-            fail(&self.answers, correlation, failure).await;
+            fail(&self.answers, &self.topic, &pending.batch, failure).await;
             self.report(&pending, RelayOutcome::Lost);
         }
     }
@@ -204,7 +206,8 @@ impl Relay {
                 let outcome =
                     if may_retry_elsewhere(failure) { RelayOutcome::Lost } else { RelayOutcome::Answered };
                 if named(failure).is_some() {
-                    *failure = moved();
+                    let partition = pending.as_ref().map(|pending| pending.batch.partition);
+                    *failure = Resource::topic(&self.topic).partition(partition).label(moved());
                 }
                 (pending, outcome)
             }

@@ -8,6 +8,7 @@ use meridian_cluster::failures::{await_partition, of_route};
 use meridian_cluster::forward::{
     Forwarder, following, forwarded, is_forwarded, of_publish_at, without_redirect,
 };
+use meridian_cluster::resource::Resource;
 use meridian_cluster::routing::Routing;
 use meridian_cluster::routing::{RouteError, Routes};
 use meridian_model::limits::{CLOCK_SKEW_MS_MAX, PRODUCER_INFLIGHT_BATCHES_MAX};
@@ -56,6 +57,54 @@ impl Publish {
     /// from expiring.
     fn clamp_opened_at(&self, opened_at_ms: u64) -> UnixMs {
         UnixMs(opened_at_ms).min(self.forwarder.links.clocks().now().plus_ms(CLOCK_SKEW_MS_MAX))
+    }
+
+    /// Serves `Publish`, and narrows `resource` to the partition once that is chosen.
+    async fn publish_unary(
+        &self,
+        request: Request<PublishRequest>,
+        resource: &mut Resource,
+    ) -> Result<Response<PublishResponse>, Status> {
+        let may_forward = !is_forwarded(&request) && !request.get_ref().accept_redirect;
+        // The bytes count until the batch is admitted or answered.
+        let held = request.extensions().get::<Held>().cloned();
+        let pinned = PinnedLog::of(&request);
+        let mut request = request.into_inner();
+        let topic = topic_name(&request.topic)?;
+        await_partition(&self.routing, &topic, request.partition.unwrap_or(0)).await?;
+        let partition = self.partition_for(&topic, &request)?;
+        *resource = resource.clone().partition(partition);
+        let batch = match request.payload.take() {
+            Some(publish_request::Payload::Batch(batch)) => batch,
+            Some(publish_request::Payload::Messages(messages)) => {
+                pack(messages, self.forwarder.links.clocks().now())?
+            }
+            None => return Err(Failure::invalid("payload", "either a batch or messages must be set").into()),
+        };
+        let opened_at = self.clamp_opened_at(request.opened_at_ms);
+        pinned.check(&self.routing, &topic, partition)?;
+        let outcome = self.publisher.publish(&topic, partition, batch.clone(), opened_at).await;
+        let published = match outcome {
+            Ok(outcome) => {
+                drop(held);
+                outcome.await
+            }
+            Err(error) => Err(error),
+        };
+        match published {
+            Ok(published) => Ok(Response::new(PublishResponse { ack: Some(ack(partition, published)) })),
+            Err(PublishError::Elsewhere { group, node }) if may_forward => {
+                request.payload = Some(publish_request::Payload::Batch(batch));
+                request.partition = Some(partition);
+                let publish = async |node| {
+                    let request = pinned.attach(forwarded(request.clone()));
+                    let answer = self.forwarder.publish(node)?.publish(request).await;
+                    answer.map_err(|status| of_publish_at(node, status))
+                };
+                following(&self.routing, (group, node), publish).await
+            }
+            Err(error) => Err(client_failure(&error, &self.routing, !may_forward).into()),
+        }
     }
 
     /// Chooses the partition: the requested one, else by the first message's key, else at random.
@@ -108,49 +157,14 @@ impl PublishService for Publish {
         &self,
         request: Request<OpenProducerRequest>,
     ) -> Result<Response<OpenProducerResponse>, Status> {
-        Ok(Response::new(self.producers.open(request.into_inner()).await?))
+        let resource = Resource::topic(&request.get_ref().topic);
+        resource.respond(self.producers.open(request.into_inner()).await)
     }
 
     async fn publish(&self, request: Request<PublishRequest>) -> Result<Response<PublishResponse>, Status> {
-        let may_forward = !is_forwarded(&request) && !request.get_ref().accept_redirect;
-        // The bytes count until the batch is admitted or answered.
-        let held = request.extensions().get::<Held>().cloned();
-        let pinned = PinnedLog::of(&request);
-        let mut request = request.into_inner();
-        let topic = topic_name(&request.topic)?;
-        await_partition(&self.routing, &topic, request.partition.unwrap_or(0)).await?;
-        let partition = self.partition_for(&topic, &request)?;
-        let batch = match request.payload.take() {
-            Some(publish_request::Payload::Batch(batch)) => batch,
-            Some(publish_request::Payload::Messages(messages)) => {
-                pack(messages, self.forwarder.links.clocks().now())?
-            }
-            None => return Err(Failure::invalid("payload", "either a batch or messages must be set").into()),
-        };
-        let opened_at = self.clamp_opened_at(request.opened_at_ms);
-        pinned.check(&self.routing, &topic, partition)?;
-        let outcome = self.publisher.publish(&topic, partition, batch.clone(), opened_at).await;
-        let published = match outcome {
-            Ok(outcome) => {
-                drop(held);
-                outcome.await
-            }
-            Err(error) => Err(error),
-        };
-        match published {
-            Ok(published) => Ok(Response::new(PublishResponse { ack: Some(ack(partition, published)) })),
-            Err(PublishError::Elsewhere { group, node }) if may_forward => {
-                request.payload = Some(publish_request::Payload::Batch(batch));
-                request.partition = Some(partition);
-                let publish = async |node| {
-                    let request = pinned.attach(forwarded(request.clone()));
-                    let answer = self.forwarder.publish(node)?.publish(request).await;
-                    answer.map_err(|status| of_publish_at(node, status))
-                };
-                following(&self.routing, (group, node), publish).await
-            }
-            Err(error) => Err(client_failure(&error, &self.routing, !may_forward).into()),
-        }
+        let mut resource = Resource::topic(&request.get_ref().topic).partition(request.get_ref().partition);
+        let result = Box::pin(self.publish_unary(request, &mut resource)).await;
+        result.map_err(|status| resource.label_status(status))
     }
 
     async fn publish_stream(
@@ -169,9 +183,10 @@ impl PublishService for Publish {
                 );
             }
         };
-        let topic = topic_name(&open.topic)?;
-        await_partition(&self.routing, &topic, 0).await?;
-        self.routing.partitions(&topic).map_err(|error| of_route(&error))?;
+        let resource = Resource::topic(&open.topic);
+        let topic = topic_name(&open.topic).map_err(|failure| resource.label(failure))?;
+        await_partition(&self.routing, &topic, 0).await.map_err(|failure| resource.label(failure))?;
+        self.routing.partitions(&topic).map_err(|error| resource.label(of_route(&error)))?;
         let (answers, outgoing) = mpsc::channel(RESPONSES_MAX);
         let opened = PublishOpened {
             credit_bytes: self.stream_credit_bytes,
@@ -183,7 +198,7 @@ impl PublishService for Publish {
             let (forwarder, routing) = (Arc::clone(&self.forwarder), Arc::clone(&self.routing));
             ForwardedStream::new(forwarder, routing, topic.resource(), answers.clone())
         });
-        let stream = PublishingStream { service: self.clone(), held, topic, answers, forwarding };
+        let stream = PublishingStream { service: self.clone(), held, topic, resource, answers, forwarding };
         tokio::spawn(stream.run(requests));
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
     }
@@ -193,6 +208,8 @@ struct PublishingStream {
     service: Publish,
     held: Option<Held>,
     topic: TopicName,
+    /// The topic, for labelling failures.
+    resource: Resource,
     answers: mpsc::Sender<Result<PublishStreamResponse, Status>>,
     forwarding: Option<ForwardedStream>,
 }
@@ -222,7 +239,7 @@ impl PublishingStream {
                 Ok(None) => break,
                 // Report the error, as the client may still be connected: it was throttled, or its message was too
                 // large or malformed.
-                Err(status) => return drop(self.answers.send(Err(status)).await),
+                Err(status) => return drop(self.answers.send(Err(self.resource.label_status(status))).await),
             };
             match request.request {
                 Some(Sent::Batch(batch)) => self.batch(batch).await,
@@ -256,7 +273,7 @@ impl PublishingStream {
         if let Err(PublishError::Route(RouteError::NoPartition { .. })) = &outcome {
             // The partition may have just been added.
             if let Err(failure) = await_partition(&self.service.routing, &self.topic, partition).await {
-                return fail(&self.answers, correlation, failure).await;
+                return fail(&self.answers, &self.topic.resource(), &sent, failure).await;
             }
             outcome = publisher.publish(&self.topic, partition, sent.batch.clone(), opened_at).await;
         }
@@ -269,20 +286,23 @@ impl PublishingStream {
             }
             (Err(error), _) => {
                 let failure = client_failure(&error, &self.service.routing, redirects);
-                return fail(&self.answers, correlation, failure).await;
+                return fail(&self.answers, &self.topic.resource(), &sent, failure).await;
             }
         };
         // Reserve the response's slot before reading the next batch, so that a client that reads no responses gets
         // backpressure.
         let Ok(slot) = self.answers.clone().reserve_owned().await else { return };
         let routing = Arc::clone(&self.service.routing);
+        let resource = self.resource.clone().partition(partition);
         tokio::spawn(async move {
             let response = match outcome.await {
                 Ok(published) => {
                     let ack = PublishBatchAck { correlation, ack: Some(ack(partition, published)) };
                     PublishStreamResponse { response: Some(Answer::Ack(ack)) }
                 }
-                Err(error) => refusal(correlation, client_failure(&error, &routing, redirects)),
+                Err(error) => {
+                    refusal(correlation, resource.label(client_failure(&error, &routing, redirects)))
+                }
             };
             slot.send(Ok(response));
         });

@@ -26,7 +26,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Args)]
 pub struct PublishArgs {
     /// TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
-    topic: String,
+    pub(crate) topic: String,
     /// Key for all messages
     #[arg(long, conflicts_with = "key_field")]
     key: Option<String>,

@@ -27,10 +27,10 @@ const UNFLUSHED_MAX: u64 = 256;
 pub struct SubscribeArgs {
     /// TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC; a trailing * matches all topics with that prefix
     #[arg(required = true, value_name = "TOPIC")]
-    topics: Vec<String>,
+    pub(crate) topics: Vec<String>,
     /// Subscription name
     #[arg(long, value_name = "NAME")]
-    subscription: String,
+    pub(crate) subscription: String,
     /// Subscription kind, which decides how messages are distributed among consumers
     #[arg(long, value_enum, default_value_t = KindArg::Shared)]
     kind: KindArg,

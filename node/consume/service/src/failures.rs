@@ -15,8 +15,11 @@ pub(crate) fn partition_label(topic: &TopicName, partition: u32, subscription: &
     format!("{}, partition {partition}", subscription_label(topic, subscription))
 }
 
-/// Appends `label` to the message, in parentheses. The reason, retry hint and metadata are unchanged.
+/// Appends `label` to the message, in parentheses, unless it is there already. Nothing else changes.
 pub(crate) fn labelled(failure: Failure, label: &str) -> Failure {
+    if failure.message.contains(&format!("({label})")) {
+        return failure;
+    }
     // `Failure::new` applies the limit on the message's length.
     let message = Failure::new(failure.reason(), format!("{} ({label})", failure.message)).message;
     Failure { message, ..failure }

@@ -5,9 +5,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::Stream;
+use futures::{Stream, TryStreamExt};
 use meridian_cluster::failures::catch_up;
 use meridian_cluster::forward::is_forwarded;
+use meridian_cluster::resource::Resource;
 use meridian_model::subscription::SubscriptionKind;
 use meridian_model::{ConsumerId, TopicName, name};
 use meridian_net::request_limits::Held;
@@ -193,7 +194,11 @@ impl SubscribeService for Subscribe {
             }
         };
         let first = (open.credit_messages, open.credit_bytes);
-        let consumer = self.consumer(open)?;
+        let resource = match open.topics.as_slice() {
+            [topic] => Resource::topic(topic).subscription(&open.subscription),
+            _ => Resource::default().subscription(&open.subscription),
+        };
+        let consumer = self.consumer(open).map_err(|failure| resource.label(failure))?;
         let (answers, answered) = outgoing(self.read_budget.clone(), ANSWERS);
         let opened = SubscribeOpened {
             consumer_id: consumer.id.0.to_vec().into(),
@@ -202,22 +207,26 @@ impl SubscribeService for Subscribe {
         };
         let unsent = |_| Status::internal("the response queue is closed");
         answers.send(Answer::Opened(opened)).await.map_err(unsent)?;
-        let session = ConsumerSession::new(consumer, first, answers)?;
+        let session =
+            ConsumerSession::new(consumer, first, answers).map_err(|failure| resource.label(failure))?;
         tokio::spawn(async move {
             session.run(requests).await;
             drop(held);
         });
-        Ok(Response::new(Box::pin(answered.into_stream())))
+        let responses = answered.into_stream().map_err(move |status| resource.label_status(status));
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn pull(&self, request: Request<PullRequest>) -> Result<Response<PullResponse>, Status> {
         let request = request.into_inner();
-        let (scope, consumer) = self.puller(&request).await?;
+        let resource =
+            Resource::topic(&request.topic).subscription(&request.subscription).partition(request.partition);
+        let (scope, consumer) = self.puller(&request).await.map_err(|failure| resource.label(failure))?;
         let messages_max = request.messages_max.clamp(1, MESSAGES_MAX);
         let wait = Duration::from_millis(request.wait_ms_max).clamp(WAIT_MIN, WAIT_MAX);
         let node = self.channels.links.own();
-        let messages =
-            self.pullers.pull((node, scope), consumer, &self.read_budget, (messages_max, wait)).await?;
+        let pulled = self.pullers.pull((node, scope), consumer, &self.read_budget, (messages_max, wait));
+        let messages = pulled.await.map_err(|status| resource.label_status(status))?;
         Ok(Response::new(PullResponse { messages }))
     }
 

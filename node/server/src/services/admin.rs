@@ -14,6 +14,7 @@ use std::time::Duration;
 use meridian_cluster::control_plane::{Changed, ControlPlane};
 use meridian_cluster::failures::of_control;
 use meridian_cluster::probe::Prober;
+use meridian_cluster::resource::Resource;
 use meridian_cluster::routing::Routing;
 use meridian_cluster::storage_format::StorageFormat;
 use meridian_control::{ControlChange, ControlMachine, NodeState};
@@ -172,14 +173,16 @@ impl AdminService for Admin {
         &self,
         request: Request<pb::CreateTopicRequest>,
     ) -> Result<Response<pb::CreateTopicResponse>, Status> {
-        Ok(Response::new(self.create(request.into_inner()).await?))
+        let resource = Resource::topic(&request.get_ref().topic);
+        resource.respond(self.create(request.into_inner()).await)
     }
 
     async fn get_topic(
         &self,
         request: Request<pb::GetTopicRequest>,
     ) -> Result<Response<pb::GetTopicResponse>, Status> {
-        Ok(Response::new(self.describe(&request.into_inner().topic).await?))
+        let topic = request.into_inner().topic;
+        Resource::topic(&topic).respond(self.describe(&topic).await)
     }
 
     async fn list_topics(
@@ -193,21 +196,24 @@ impl AdminService for Admin {
         &self,
         request: Request<pb::UpdateTopicRequest>,
     ) -> Result<Response<pb::UpdateTopicResponse>, Status> {
-        Ok(Response::new(self.update(request.into_inner()).await?))
+        let resource = Resource::topic(&request.get_ref().topic);
+        resource.respond(self.update(request.into_inner()).await)
     }
 
     async fn add_partitions(
         &self,
         request: Request<pb::AddPartitionsRequest>,
     ) -> Result<Response<pb::AddPartitionsResponse>, Status> {
-        Ok(Response::new(self.grow(request.into_inner()).await?))
+        let resource = Resource::topic(&request.get_ref().topic);
+        resource.respond(self.grow(request.into_inner()).await)
     }
 
     async fn delete_topic(
         &self,
         request: Request<pb::DeleteTopicRequest>,
     ) -> Result<Response<pb::DeleteTopicResponse>, Status> {
-        Ok(Response::new(self.delete(request.into_inner()).await?))
+        let resource = Resource::topic(&request.get_ref().topic);
+        resource.respond(self.delete(request.into_inner()).await)
     }
 
     async fn drain_node(

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_cluster::failures::catch_up;
+use meridian_cluster::resource::Resource;
 use meridian_cluster::routing::Leader;
 use meridian_cluster::routing::Routing;
 use meridian_model::TopicName;
@@ -44,11 +45,13 @@ impl MetadataService for Metadata {
         &self,
         request: Request<LookupTopicRequest>,
     ) -> Result<Response<LookupTopicResponse>, Status> {
-        let name = topic_name(&request.into_inner().topic)?;
-        let (mut topic, mut nodes) = self.find(&name)?;
+        let resource = Resource::topic(&request.get_ref().topic);
+        let label = |failure: Failure| resource.label(failure);
+        let name = topic_name(&request.into_inner().topic).map_err(label)?;
+        let (mut topic, mut nodes) = self.find(&name).map_err(label)?;
         if topic.is_none() {
-            catch_up(&self.routing.control).await?;
-            (topic, nodes) = self.find(&name)?;
+            catch_up(&self.routing.control).await.map_err(label)?;
+            (topic, nodes) = self.find(&name).map_err(label)?;
         }
         let missing = || {
             Failure::new(ErrorReason::NotFound, format!("topic {name} does not exist")).with("field", "topic")

@@ -4,10 +4,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::Stream;
+use futures::{Stream, TryStreamExt};
 use meridian_api::ReadCommitted;
 use meridian_cluster::failures::{await_partition, of_read, of_route};
 use meridian_cluster::forward::{Forwarder, following, forwarded, is_forwarded, led_elsewhere, of_read_at};
+use meridian_cluster::resource::Resource;
 use meridian_cluster::routing::Routing;
 use meridian_consume::reading::{Answers, ReadBudget, Reading};
 use meridian_consume_core::ReadSession;
@@ -41,6 +42,8 @@ fn unreachable_reason(replica: Option<u64>) -> ErrorReason {
         None => ErrorReason::Unavailable,
     }
 }
+
+type Pages = Pin<Box<dyn Stream<Item = Result<ReadResponse, Status>> + Send>>;
 
 enum ReadTarget {
     Local(GroupId),
@@ -103,13 +106,8 @@ impl Read {
         let confirmed = group.linearizable(CONFIRM_MAX).await;
         confirmed.map(|_| ()).map_err(|error| Failure::new(ErrorReason::Unavailable, error.to_string()))
     }
-}
 
-#[tonic::async_trait]
-impl ReadService for Read {
-    type ReadStream = Pin<Box<dyn Stream<Item = Result<ReadResponse, Status>> + Send>>;
-
-    async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+    async fn open(&self, request: Request<ReadRequest>) -> Result<Pages, Status> {
         let was_forwarded = is_forwarded(&request);
         let request = request.into_inner();
         let group = match self
@@ -124,7 +122,7 @@ impl ReadService for Read {
                     answer.map_err(|status| of_read_at(node, reason, status))
                 };
                 let answer = self.call_node((group, node), request.replica_node, read).await?;
-                return Ok(Response::new(Box::pin(self.read_budget.clone().passed_on(answer.into_inner()))));
+                return Ok(Box::pin(self.read_budget.clone().passed_on(answer.into_inner())));
             }
         };
         if request.replica_node.is_none() {
@@ -140,10 +138,10 @@ impl ReadService for Read {
             left: (request.messages_max > 0).then_some(request.messages_max),
         };
         let reading = Reading { session, answers, follow: request.follow };
-        Ok(Response::new(Box::pin(reading.stream(self.read_budget.clone()))))
+        Ok(Box::pin(reading.stream(self.read_budget.clone())))
     }
 
-    async fn get_log(&self, request: Request<GetLogRequest>) -> Result<Response<GetLogResponse>, Status> {
+    async fn describe(&self, request: Request<GetLogRequest>) -> Result<Response<GetLogResponse>, Status> {
         let was_forwarded = is_forwarded(&request);
         let request = request.into_inner();
         if request.linearizable && request.replica_node.is_some() {
@@ -179,5 +177,21 @@ impl ReadService for Read {
             applied_index: bounds.applied_index,
             log_bytes: bounds.log_bytes,
         }))
+    }
+}
+
+#[tonic::async_trait]
+impl ReadService for Read {
+    type ReadStream = Pages;
+
+    async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+        let resource = Resource::topic(&request.get_ref().topic).partition(request.get_ref().partition);
+        let pages = Box::pin(self.open(request)).await.map_err(|status| resource.label_status(status))?;
+        Ok(Response::new(Box::pin(pages.map_err(move |status| resource.label_status(status)))))
+    }
+
+    async fn get_log(&self, request: Request<GetLogRequest>) -> Result<Response<GetLogResponse>, Status> {
+        let resource = Resource::topic(&request.get_ref().topic).partition(request.get_ref().partition);
+        Box::pin(self.describe(request)).await.map_err(|status| resource.label_status(status))
     }
 }

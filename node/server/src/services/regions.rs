@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use meridian_cluster::failures::{await_partition, of_route};
 use meridian_cluster::forward::{Forwarder, following, forwarded, is_forwarded, led_elsewhere, of_read_at};
+use meridian_cluster::resource::Resource;
 use meridian_cluster::routing::Routing;
 use meridian_geo_replicator::ActiveLinks;
 use meridian_model::{GroupId, TopicName};
@@ -57,17 +58,20 @@ impl RegionsHandler {
         A: Future<Output = Result<T, Failure>>,
         B: Future<Output = Result<Response<T>, Status>>,
     {
-        await_partition(&self.routing, topic, partition).await?;
-        let placement = self.routing.placement(topic, partition).map_err(|error| of_route(&error))?;
-        let Some(node) = led_elsewhere(&self.routing, &placement, was_forwarded)? else {
-            return Ok(here(placement.group).await?);
+        let resource = Resource::topic(&topic.resource()).partition(partition);
+        let label = |failure: Failure| resource.label(failure);
+        await_partition(&self.routing, topic, partition).await.map_err(label)?;
+        let placement = self.routing.placement(topic, partition).map_err(|error| label(of_route(&error)))?;
+        let Some(node) = led_elsewhere(&self.routing, &placement, was_forwarded).map_err(label)? else {
+            return Ok(here(placement.group).await.map_err(label)?);
         };
         let there = &there;
         let ask = async |node| {
             let answer = there(self.forwarder.regions(node)?).await;
             answer.map_err(|status| of_read_at(node, ErrorReason::Unavailable, status))
         };
-        following(&self.routing, (placement.group, node), ask).await.map(Response::into_inner)
+        let answer = following(&self.routing, (placement.group, node), ask).await;
+        answer.map(Response::into_inner).map_err(|status| resource.label_status(status))
     }
 
     async fn partitions(&self, topic: &TopicName) -> Result<u32, Failure> {
@@ -108,7 +112,10 @@ impl RegionsService for RegionsHandler {
         let topic = topic_name(&request.topic)?;
         let partitions = match request.partition {
             Some(partition) => vec![partition],
-            None => (0..self.partitions(&topic).await?).collect(),
+            None => {
+                let count = self.partitions(&topic).await;
+                (0..count.map_err(|failure| Resource::topic(&request.topic).label(failure))?).collect()
+            }
         };
         let marks = partitions.into_iter().map(async |partition| {
             let here = |group| self.partition_token(partition, group);
@@ -139,7 +146,8 @@ impl RegionsService for RegionsHandler {
         let was_forwarded = is_forwarded(&request);
         let request = request.into_inner();
         let topic = topic_name(&request.topic)?;
-        let token = read_token(&request.token)?;
+        let token =
+            read_token(&request.token).map_err(|failure| Resource::topic(&request.topic).label(failure))?;
         let mut partitions: Vec<u32> = token.marks.iter().map(|mark| mark.partition).collect();
         partitions.sort_unstable();
         partitions.dedup();

@@ -105,6 +105,10 @@ impl Fixture {
         let redirect = refused(other.publish(redirect)).await;
         assert_eq!(redirect.metadata["address"], self.address);
         told.push((ErrorReason::NotLeader, "a follower and a client that goes to leaders itself", redirect));
+        for (_, how, failure) in &told {
+            let names = |name: &str| failure.message.contains(name);
+            assert!(names("topic reasons") && names("partition 0"), "{how}: {failure:?}");
+        }
         told
     }
 
@@ -352,6 +356,7 @@ async fn invalid_argument_names_its_field() {
         assert_eq!(failure.reason(), ErrorReason::InvalidArgument, "{failure:?}");
         assert_eq!(failure.metadata["field"], *field, "{failure:?}");
         assert!(!failure.retryable);
+        assert!(*field == "topic" || failure.message.contains("topic reasons"), "{failure:?}");
     }
     let end = scene.region.client().end_offset(TOPIC, 0, true).await.expect("answers");
     assert_eq!(end.0, 0, "nothing was stored");

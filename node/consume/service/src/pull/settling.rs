@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use meridian_cluster::failures::catch_up;
 use meridian_cluster::forward::forwarded;
+use meridian_cluster::resource::Resource;
 use meridian_model::{NodeId, TopicName};
 use meridian_net::call_outcome::never_sent;
 use meridian_proto::internal::SettledMessages;
@@ -46,12 +47,13 @@ pub(crate) struct SettleCall<'a> {
 impl SettleCall<'_> {
     /// Returns the refused ids by their index in `ack_ids`. After an error no id took effect.
     pub(crate) async fn run(self, ack_ids: &[Bytes]) -> Result<BTreeMap<u32, Failure>, Failure> {
+        let resource = Resource::topic(&self.topic).subscription(&self.subscription);
         if ack_ids.len() > ACK_IDS_MAX {
             let why = format!("{} ack ids exceed the limit of {ACK_IDS_MAX} per call", ack_ids.len());
-            return Err(Failure::invalid("ack_ids", why));
+            return Err(resource.label(Failure::invalid("ack_ids", why)));
         }
         let ids: Vec<Option<AckId>> = ack_ids.iter().map(|id| AckId::decode(id)).collect();
-        let scope = self.scope(&ids).await?;
+        let scope = self.scope(&ids).await.map_err(|failure| resource.label(failure))?;
         let (mut by_node, mut refused) = (BTreeMap::<NodeId, Vec<AckId>>::new(), Refused::new());
         // A duplicated id takes effect once.
         for id in ids.iter().flatten().copied().collect::<BTreeSet<_>>() {
@@ -69,7 +71,7 @@ impl SettleCall<'_> {
             Some(id) => refused.get(id).cloned(),
             None => Some(Failure::invalid("ack_ids", "not an id issued by Pull")),
         };
-        Ok((0..).zip(&ids).filter_map(|(index, id)| Some((index, outcome(id)?))).collect())
+        Ok((0..).zip(&ids).filter_map(|(index, id)| Some((index, resource.label(outcome(id)?)))).collect())
     }
 
     /// Resolves the subscription that the call names. An id outside its scope may belong to a newer incarnation, so

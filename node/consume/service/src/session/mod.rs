@@ -286,7 +286,11 @@ impl ConsumerSession {
                     self.pass(Response::Source(state)).await
                 }
             },
-            Response::Refused(_) => self.answer(response).await,
+            Response::Refused(refused) => {
+                let failure = refused.failure.clone().map(|failure| self.sources.with_label(source, failure));
+                let refused = SubscribeRefused { request: refused.request, failure };
+                self.answer(Response::Refused(refused)).await
+            }
             _ => self.pass(response).await,
         }
     }
@@ -339,6 +343,7 @@ impl ConsumerSession {
     }
 
     async fn refuse(&mut self, request: u64, failure: Failure) -> Result<(), End> {
+        let failure = self.sources.with_subscription(failure);
         self.answer(Response::Refused(SubscribeRefused { request, failure: Some(failure) })).await
     }
 

@@ -6,6 +6,7 @@ mod requests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use meridian_cluster::resource::Resource;
 use meridian_control::{BeginAt, SubscriptionSettings};
 use meridian_model::subscription::SubscriptionKind;
 use meridian_model::{ConsumerId, GroupId, LogId, SubscriptionId, TopicName};
@@ -200,6 +201,11 @@ impl Sources {
     pub(super) fn with_label(&self, number: u32, failure: Failure) -> Failure {
         let Some(source) = self.sources.get(&number) else { return failure };
         labelled(failure, &partition_label(&source.topic, source.partition, &self.consumer.subscription))
+    }
+
+    /// Adds the subscription to a failure's message, unless it is there already.
+    pub(super) fn with_subscription(&self, failure: Failure) -> Failure {
+        Resource::default().subscription(&self.consumer.subscription).label(failure)
     }
 
     /// When the next attempt to attach is due.

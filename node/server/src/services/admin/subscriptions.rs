@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use meridian_cluster::resource::Resource;
 use meridian_consume::cursors::{PartitionCursors, begin_at};
 use meridian_consume::settings::{
     create_subscription, one_partition, subscription_settings, subscription_settings_to_wire,
@@ -301,42 +302,53 @@ impl SubscriptionService for Subscriptions {
         &self,
         request: Request<pb::CreateSubscriptionRequest>,
     ) -> Result<Response<pb::CreateSubscriptionResponse>, Status> {
-        Ok(Response::new(self.create(request.into_inner()).await?))
+        let request = request.into_inner();
+        let resource = Resource::topic(&request.topic).subscription(&request.subscription);
+        resource.respond(self.create(request).await)
     }
 
     async fn get_subscription(
         &self,
         request: Request<pb::GetSubscriptionRequest>,
     ) -> Result<Response<pb::GetSubscriptionResponse>, Status> {
-        Ok(Response::new(self.describe(request.into_inner()).await?))
+        let request = request.into_inner();
+        let resource = Resource::topic(&request.topic).subscription(&request.subscription);
+        resource.respond(self.describe(request).await)
     }
 
     async fn list_subscriptions(
         &self,
         request: Request<pb::ListSubscriptionsRequest>,
     ) -> Result<Response<pb::ListSubscriptionsResponse>, Status> {
-        Ok(Response::new(self.list(request.into_inner()).await?))
+        let resource = Resource::topic(&request.get_ref().topic);
+        resource.respond(self.list(request.into_inner()).await)
     }
 
     async fn update_subscription(
         &self,
         request: Request<pb::UpdateSubscriptionRequest>,
     ) -> Result<Response<pb::UpdateSubscriptionResponse>, Status> {
-        Ok(Response::new(self.update(request.into_inner()).await?))
+        let request = request.into_inner();
+        let resource = Resource::topic(&request.topic).subscription(&request.subscription);
+        resource.respond(self.update(request).await)
     }
 
     async fn take_over_subscription(
         &self,
         request: Request<pb::TakeOverSubscriptionRequest>,
     ) -> Result<Response<pb::TakeOverSubscriptionResponse>, Status> {
-        Ok(Response::new(self.take_over(request.into_inner()).await?))
+        let request = request.into_inner();
+        let resource = Resource::topic(&request.topic).subscription(&request.subscription);
+        resource.respond(self.take_over(request).await)
     }
 
     async fn delete_subscription(
         &self,
         request: Request<pb::DeleteSubscriptionRequest>,
     ) -> Result<Response<pb::DeleteSubscriptionResponse>, Status> {
-        Ok(Response::new(self.delete(request.into_inner()).await?))
+        let request = request.into_inner();
+        let resource = Resource::topic(&request.topic).subscription(&request.subscription);
+        resource.respond(self.delete(request).await)
     }
 
     async fn seek_subscription(
@@ -344,11 +356,12 @@ impl SubscriptionService for Subscriptions {
         request: Request<pb::SeekSubscriptionRequest>,
     ) -> Result<Response<pb::SeekSubscriptionResponse>, Status> {
         let pb::SeekSubscriptionRequest { topic, subscription, partition, to } = request.into_inner();
+        let resource = Resource::topic(&topic).subscription(&subscription).partition(partition);
         let required =
             || Failure::invalid("to", "is required: earliest, latest, a time, or an offset in one partition");
-        let to = to.filter(|to| to.at.is_some()).ok_or_else(required)?;
-        let partitions = self.move_in((&topic, &subscription), partition, &To::Start(to)).await?;
-        Ok(Response::new(pb::SeekSubscriptionResponse { partitions }))
+        let to = to.filter(|to| to.at.is_some()).ok_or_else(|| resource.label(required()))?;
+        let moved = self.move_in((&topic, &subscription), partition, &To::Start(to)).await;
+        resource.respond(moved.map(|partitions| pb::SeekSubscriptionResponse { partitions }))
     }
 
     async fn skip_messages(
@@ -356,12 +369,13 @@ impl SubscriptionService for Subscriptions {
         request: Request<pb::SkipMessagesRequest>,
     ) -> Result<Response<pb::SkipMessagesResponse>, Status> {
         let pb::SkipMessagesRequest { topic, subscription, partition, messages } = request.into_inner();
+        let resource = Resource::topic(&topic).subscription(&subscription).partition(partition);
         if messages == 0 {
-            return Err(Failure::invalid("messages", "must be at least 1").into());
+            return Err(resource.label(Failure::invalid("messages", "must be at least 1")).into());
         }
         let to = To::SkipMessages(messages);
-        let moved = self.move_in((&topic, &subscription), Some(partition), &to).await?;
-        Ok(Response::new(pb::SkipMessagesResponse { partition: moved.into_iter().next() }))
+        let moved = self.move_in((&topic, &subscription), Some(partition), &to).await;
+        resource.respond(moved.map(|moved| pb::SkipMessagesResponse { partition: moved.into_iter().next() }))
     }
 
     async fn clear_backlog(
@@ -369,8 +383,9 @@ impl SubscriptionService for Subscriptions {
         request: Request<pb::ClearBacklogRequest>,
     ) -> Result<Response<pb::ClearBacklogResponse>, Status> {
         let pb::ClearBacklogRequest { topic, subscription, partition } = request.into_inner();
+        let resource = Resource::topic(&topic).subscription(&subscription).partition(partition);
         let to = To::Start(SubscriptionStart { at: Some(At::Latest(true)) });
-        let partitions = self.move_in((&topic, &subscription), partition, &to).await?;
-        Ok(Response::new(pb::ClearBacklogResponse { partitions }))
+        let moved = self.move_in((&topic, &subscription), partition, &to).await;
+        resource.respond(moved.map(|partitions| pb::ClearBacklogResponse { partitions }))
     }
 }
