@@ -199,7 +199,7 @@ fn group_parts(
     clocks: Arc<PeerClocks>,
 ) -> GroupParts {
     let budget = TailBudget::new(config.raft.tail_bytes);
-    GroupParts { writer, disk, budget, links, clocks, precedence: Arc::default(), config: config.timing() }
+    GroupParts { writer, disk, budget, links, clocks, config: config.timing() }
 }
 
 /// Spawns the heartbeat ticker, fast failover, and the renewal of quiesced replicas.
@@ -212,7 +212,7 @@ fn spawn_liveness(
     let timing = parts.config;
     let heartbeat = Duration::from_millis(timing.heartbeat_ms);
     let ticker = HeartbeatTicker::new(Arc::clone(registry.groups()), heartbeat, timing.lease());
-    let failover = FastFailover::new(Arc::clone(registry.groups()), detector, Arc::clone(&parts.precedence));
+    let failover = FastFailover::new(Arc::clone(registry.groups()), detector);
     let renewal = Renewal::new(Arc::clone(registry.groups()), release_memory);
     let supervisor = parts.links.supervisor();
     [

@@ -26,7 +26,6 @@ use crate::liveness::quiesce::{self, Lease, QUIESCED_SILENCE_MAX, QuiesceFlag};
 use crate::log_store::{LogStore, TailBudget};
 use crate::machine_store::MachineStore;
 use crate::peer_clocks::PeerClocks;
-use crate::precedence::Precedence;
 use crate::proposer::{self, Proposer};
 use crate::read_index::ReadRounds;
 use crate::restart_votes::RestartVotes;
@@ -59,8 +58,6 @@ pub struct GroupParts {
     pub links: Arc<Links>,
     /// The peers' clocks.
     pub clocks: Arc<PeerClocks>,
-    /// Gives elections precedence over small proposals while many are in progress.
-    pub precedence: Arc<Precedence>,
     /// Heartbeat and election timing.
     pub config: GroupConfig,
 }

@@ -1,9 +1,9 @@
 //! Combines producer batches into Raft entries: batches that arrive during a round share the next one.
 //!
 //! Throughput is limited by commit rounds, not by bytes, so all producers of a partition share entries. There is no
-//! linger timer: a batch is proposed at once if no round is in flight, except while elections have precedence
-//! (`precedence.rs`). Otherwise it waits until that round ends or enough bytes have collected for a second one. This is
-//! Nagle's algorithm (RFC 896), and it pays because a small round costs the nodes as much as a large one.
+//! linger timer: a batch is proposed at once if no round is in flight. Otherwise it waits until that round ends or
+//! enough bytes have collected for a second one. This is Nagle's algorithm (RFC 896), and it pays because a small round
+//! costs the nodes as much as a large one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,13 +20,12 @@ use meridian_model::{NodeId, UnixMs};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use openraft::raft::ClientWriteResponse;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::group::GroupParts;
 use crate::instance::Instance;
 use crate::liveness::quiesce::Lease;
 use crate::peer_clocks::PeerClocks;
-use crate::precedence::Precedence;
 use crate::types::{CommandBytes, Reply, TypeConfig};
 use crate::view::GroupView;
 use crate::window::Window;
@@ -35,9 +34,6 @@ use crate::window::Window;
 const ROUNDS_MAX: usize = 2;
 /// The bytes needed to start a round while another is in flight.
 const SECOND_ROUND_BYTES: usize = 64 * 1024;
-/// The first rounds of a new leader ignore precedence: one for retried batches, and one for those that have collected
-/// since.
-const FIRST_ROUNDS: u32 = 2;
 /// How long a round waits for a quorum before its publishers are told that the outcome is unknown.
 const ROUND_MAX: Duration = Duration::from_secs(10);
 /// Batches that may wait for a round.
@@ -93,8 +89,8 @@ pub struct Proposer {
 impl Proposer {
     pub(crate) fn spawn(lease: Lease, view: Arc<GroupView>, parts: &GroupParts) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_BATCHES);
-        let (clocks, precedence) = (Arc::clone(&parts.clocks), Arc::clone(&parts.precedence));
-        let rounds = ProposerTask { lease, view, clocks, precedence, last_stamp: UnixMs(0), begun: (0, 0) };
+        let clocks = Arc::clone(&parts.clocks);
+        let rounds = ProposerTask { lease, view, clocks, last_stamp: UnixMs(0) };
         parts.links.supervisor().spawn("proposer", rounds.run(waiting));
         Self { queue }
     }
@@ -121,10 +117,7 @@ struct ProposerTask {
     lease: Lease,
     view: Arc<GroupView>,
     clocks: Arc<PeerClocks>,
-    precedence: Arc<Precedence>,
     last_stamp: UnixMs,
-    /// A term, and how many rounds were begun in it.
-    begun: (u64, u32),
 }
 
 /// openraft's result for an entry.
@@ -156,39 +149,23 @@ impl ProposerTask {
                 },
             }
             if next.is_due(rounds.len()) {
-                let turn = self.turn(&next).await;
                 next.gather(None, &mut waiting);
-                if let Some(round) = self.propose(next.take(), turn).await {
+                if let Some(round) = self.propose(next.take()).await {
                     rounds.push(round);
                 }
             }
         }
         // The senders are gone, but their queued batches are still proposed.
         if !next.batches.is_empty()
-            && let Some(round) = self.propose(next.take(), None).await
+            && let Some(round) = self.propose(next.take()).await
         {
             rounds.push(round);
         }
         while rounds.next().await.is_some() {}
     }
 
-    /// Waits while elections have precedence, unless the round is large or among the first of its term.
-    async fn turn(&mut self, next: &NextEntry) -> Option<OwnedSemaphorePermit> {
-        let term = self.lease.instance.metrics().borrow_watched().current_term;
-        let before = if self.begun.0 == term { self.begun.1 } else { 0 };
-        self.begun = (term, before.saturating_add(1));
-        match before >= FIRST_ROUNDS && next.bytes < SECOND_ROUND_BYTES {
-            true => self.precedence.turn().await,
-            false => None,
-        }
-    }
-
-    /// Starts one round. The returned future answers its publishers, and holds `turn` until then.
-    async fn propose(
-        &mut self,
-        mut batch: Vec<QueuedBatch>,
-        turn: Option<OwnedSemaphorePermit>,
-    ) -> Option<impl Future<Output = ()> + use<>> {
+    /// Starts one round. The returned future answers its publishers.
+    async fn propose(&mut self, mut batch: Vec<QueuedBatch>) -> Option<impl Future<Output = ()> + use<>> {
         let voters = match voters_of_leader(&self.lease.instance) {
             Ok(voters) => voters,
             Err(error) => {
@@ -212,7 +189,6 @@ impl ProposerTask {
             return None;
         }
         Some(async move {
-            let _turn = turn;
             let why = match tokio::time::timeout(ROUND_MAX, written).await {
                 Ok(Ok(written)) => return settle(batch, written),
                 Ok(Err(_)) => "the group stopped",

@@ -17,7 +17,6 @@ use tokio::time::Instant;
 use self::candidate_order::{Candidacy, Step, rank};
 use crate::group::Group;
 use crate::liveness::FailureDetector;
-use crate::precedence::Precedence;
 use crate::registry::Registry;
 use crate::runtime::next_random;
 
@@ -30,7 +29,6 @@ const GRAIN: Duration = Duration::from_millis(5);
 pub struct FastFailover {
     registry: Arc<Registry>,
     failure_detector: Arc<FailureDetector>,
-    precedence: Arc<Precedence>,
     candidacies: BTreeMap<GroupId, Candidacy>,
     /// The nodes whose leases were ended because their processes are gone.
     leases_ended: BTreeSet<NodeId>,
@@ -53,19 +51,9 @@ fn voters(group: &Group) -> BTreeMap<ReplicaId, NodeId> {
 }
 
 impl FastFailover {
-    /// A failover task for these groups. It reports the number of pending elections to `precedence`.
-    pub fn new(
-        registry: Arc<Registry>,
-        failure_detector: Arc<FailureDetector>,
-        precedence: Arc<Precedence>,
-    ) -> Self {
-        Self {
-            registry,
-            failure_detector,
-            precedence,
-            candidacies: BTreeMap::new(),
-            leases_ended: BTreeSet::new(),
-        }
+    /// A failover task for these groups.
+    pub fn new(registry: Arc<Registry>, failure_detector: Arc<FailureDetector>) -> Self {
+        Self { registry, failure_detector, candidacies: BTreeMap::new(), leases_ended: BTreeSet::new() }
     }
 
     /// Runs the task. Never returns.
@@ -99,7 +87,6 @@ impl FastFailover {
                 None => drop(self.candidacies.remove(&group.id())),
             }
         }
-        self.precedence.elections(self.candidacies.len());
         for group in candidates {
             // The reconciler reopens a group that has stopped.
             let _ = group.elect().await;

@@ -7,7 +7,6 @@ mod foreign;
 mod frames;
 mod kept;
 mod partition;
-mod precedence;
 mod reading;
 mod tail;
 mod unsafe_recovery;

@@ -15,7 +15,7 @@ use meridian_model::{
 };
 use meridian_raft::log_store::TailBudget;
 use meridian_raft::transport::{AddressBook, Links, RateLimiter, TcpDial};
-use meridian_raft::{FailureDetector, Group, GroupConfig, GroupIdentity, GroupParts, PeerClocks, Precedence};
+use meridian_raft::{FailureDetector, Group, GroupConfig, GroupIdentity, GroupParts, PeerClocks};
 use meridian_replica::Replicas;
 use meridian_storage::{Disk, Durability, Engine, WriteSet, Writer, WriterHandle};
 
@@ -65,8 +65,8 @@ pub(crate) fn parts(disk: &Arc<HeldDisk>, budget: Arc<TailBudget>) -> GroupParts
     let clocks = PeerClocks::new(NODE, Arc::new(Ticking::default()));
     let (book, detector) = (Arc::new(AddressBook::default()), FailureDetector::new(config.silence_max()));
     let links = Links::new(NODE, Arc::new(TcpDial), book, Arc::clone(&clocks), detector, RateLimiter::new(0));
-    let (disk, precedence) = (Disk::pooled(engine), Arc::default());
-    GroupParts { writer: handle, disk, budget, links, clocks, precedence, config }
+    let disk = Disk::pooled(engine);
+    GroupParts { writer: handle, disk, budget, links, clocks, config }
 }
 
 /// A partition that runs, and its disk.
@@ -74,7 +74,6 @@ pub(crate) struct Partition {
     pub(crate) disk: Arc<HeldDisk>,
     pub(crate) registry: Arc<Replicas>,
     pub(crate) group: Arc<Group>,
-    pub(crate) precedence: Arc<Precedence>,
     writer: WriterHandle,
 }
 
@@ -98,7 +97,7 @@ impl Partition {
 
     async fn open(disk: Arc<HeldDisk>, budget: Arc<TailBudget>) -> Self {
         let parts = parts(&disk, budget);
-        let (precedence, writer) = (Arc::clone(&parts.precedence), parts.writer.clone());
+        let writer = parts.writer.clone();
         let identity = GroupIdentity { group: GROUP, history: OWN, replica: REPLICA };
         let group = Group::open(identity, parts).await.expect("opens");
         group.initialize(BTreeMap::from([(REPLICA, NODE)])).await.expect("founded");
@@ -106,7 +105,7 @@ impl Partition {
         registry.insert(Arc::clone(&group));
         until("it leads", || group.is_leader().then_some(())).await;
         group.linearizable(PATIENCE).await.expect("it has applied what there is");
-        Self { disk, registry, group, precedence, writer }
+        Self { disk, registry, group, writer }
     }
 
     /// Stops it, and opens it from its disk.

@@ -1,7 +1,6 @@
 //! The production engine: one RocksDB instance and one journal for all groups of a node.
 
 mod aside;
-mod compaction;
 mod failure;
 mod gaps;
 mod maintenance;

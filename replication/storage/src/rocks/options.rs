@@ -71,7 +71,7 @@ impl RocksOptions {
             self.memtable_bytes,
             true,
         ));
-        // One job flushes, and one compacts on the thread that `compaction` starts.
+        // One job flushes, and one compacts.
         options.set_max_background_jobs(2);
         // Background writes are synced incrementally and rate-limited, so that a synced write never waits behind a
         // large one: at most 4 MiB at once, and 200 MiB per second.

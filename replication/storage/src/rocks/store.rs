@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, Direction, FlushOptions, IteratorMode, ReadOptions, WriteBatch};
 
 use super::failure::{engine_error, whole};
-use super::{Closed, RocksOptions, aside, compaction, salvage};
+use super::{Closed, RocksOptions, aside, salvage};
 use crate::directory;
 use crate::engine::{EngineError, Family, KeyValue, Range, Value, Write, WriteSet};
 use crate::journal::{
@@ -73,7 +73,6 @@ impl Store {
     pub(super) fn open(directory: &Path, options: &RocksOptions) -> Result<Store, EngineError> {
         directory::create(directory)
             .map_err(|error| EngineError::Io(format!("{}: {error}", directory.display())))?;
-        compaction::start_thread();
         require_current(&directory.join("db"))?;
         let db = DB::open_cf_descriptors(&options.database(), directory.join("db"), options.families());
         let db = db.map_err(engine_error).map_err(whole)?;
