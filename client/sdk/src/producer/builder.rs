@@ -51,8 +51,6 @@ impl ProducerBuilder {
 
     /// Sets how long a partial batch waits for more messages when its partition has no batch in flight. Default: zero,
     /// so that the next batch consists of the messages sent while the previous one was in flight.
-    ///
-    /// Independently of this setting, a batch waits for up to 5 ms if the nodes are busy and messages keep arriving.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.settings.linger = linger;
         self

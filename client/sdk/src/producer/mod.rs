@@ -14,7 +14,6 @@ mod builder;
 mod delivery;
 mod identity;
 mod inbox;
-mod linger;
 mod one_way;
 mod queue;
 #[cfg(test)]

@@ -14,7 +14,6 @@ use super::backpressure::{Backpressure, BufferPermit};
 use super::delivery::Waiters;
 use super::identity::{Identities, Identity};
 use super::inbox::InboxReceiver;
-use super::linger::AdaptiveLinger;
 use super::one_way::Counts;
 use super::queue::SendQueue;
 use super::settings::Settings;
@@ -70,9 +69,6 @@ pub(super) struct PartitionSender {
     pub(super) permit_wait: Option<BoxFuture<'static, (Option<BufferPermit>, WindowPermit)>>,
     /// The permits that were acquired. They are released unless a batch is sent in this iteration.
     permits: Option<(Option<BufferPermit>, WindowPermit)>,
-    linger: AdaptiveLinger,
-    /// When to check a lingering batch again.
-    lingers_until: Option<Instant>,
     /// Connecting or renewing the identity. Nothing is sent meanwhile.
     work: Option<BoxFuture<'static, Done>>,
     pub(super) must_renew: bool,
@@ -113,8 +109,6 @@ impl PartitionSender {
             leader: None,
             permit_wait: None,
             permits: None,
-            linger: AdaptiveLinger::new(),
-            lingers_until: None,
             work: None,
             must_renew: false,
             fenced_by: None,
@@ -135,7 +129,6 @@ impl PartitionSender {
             self.expire(now);
             self.settle();
             self.start_work();
-            self.lingers_until = None;
             self.send(now);
             self.permits = None;
             self.answer_flushes();
@@ -291,22 +284,11 @@ impl PartitionSender {
     }
 
     /// Whether there is a batch that has finished lingering.
-    fn has_waited(&mut self, now: Instant) -> bool {
+    fn has_waited(&self, now: Instant) -> bool {
         let waiting = self.inbox.waiting();
-        let Some(oldest) = waiting.pending.oldest() else {
-            return false;
-        };
-        if !waiting.flushes.is_empty() {
-            return true;
-        }
-        let end = waiting.pending.next_ordinal();
-        drop(waiting);
-        if oldest + self.context.settings.linger > now {
-            return false;
-        }
-        let most = self.stream.as_ref().map_or(Duration::ZERO, |stream| stream.window.linger_max());
-        self.lingers_until = self.linger.check_again_at(now, end, oldest, most);
-        self.lingers_until.is_none()
+        let is_due =
+            |oldest: Instant| !waiting.flushes.is_empty() || oldest + self.context.settings.linger <= now;
+        waiting.pending.oldest().is_some_and(is_due)
     }
 
     /// Whether a partial batch has the permits to be sent. If not, starts waiting for them.
@@ -348,7 +330,6 @@ impl PartitionSender {
             oldest.map(|at| at + settings.delivery_timeout),
             lingered.map(|at| at + settings.linger).filter(|at| *at > Instant::now()),
             overdue,
-            self.lingers_until,
         ]
         .into_iter()
         .flatten()

@@ -307,7 +307,10 @@ impl StreamTask {
             return;
         };
         self.used_bytes -= outstanding.bytes;
-        self.window.acked(outstanding.sent_at.elapsed());
+        // A rejection is fast, and would make ordinary acks look slow.
+        if result.is_ok() {
+            self.window.acked(outstanding.sent_at.elapsed());
+        }
         outstanding.answer(result.map_err(SendFailure::refused));
     }
 }

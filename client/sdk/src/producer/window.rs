@@ -2,8 +2,8 @@
 //!
 //! A batch has a high fixed cost on the nodes. While ack latency is near its minimum, every batch is sent at once. When
 //! it is much higher, something is saturated: the window shrinks, and the waiting batches grow, so that fewer of them
-//! carry the same messages. When it is slightly higher, batches linger (`linger.rs`). Taking delay as the sign of a
-//! queue follows TCP Vegas (Brakmo and Peterson, 1995). Full batches cannot grow, so they never wait.
+//! carry the same messages. Taking delay as the sign of a queue follows TCP Vegas (Brakmo and Peterson, 1995). Full
+//! batches cannot grow, so they never wait.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,11 +20,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const ACKS_MIN: u32 = 8;
 /// The window shrinks when the mean ack latency exceeds the best latency times this factor, plus this margin.
 const LATENCY_MAX: (u32, Duration) = (4, Duration::from_millis(10));
-/// When the mean ack latency exceeds the best by more than this, the nodes are busy and the linger limit rises by the
-/// first of `LINGER_STEPS`, up to `LINGER_MAX`. Otherwise it falls by the second.
-const BUSY_MARGIN: Duration = Duration::from_millis(1);
-const LINGER_STEPS: (Duration, Duration) = (Duration::from_millis(1), Duration::from_micros(100));
-const LINGER_MAX: Duration = Duration::from_millis(5);
 /// A batch that has waited this long is sent without a permit, because those ahead may belong to leaderless partitions.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 /// The best latency is remembered for one to two of these periods.
@@ -63,11 +58,6 @@ impl Window {
     /// Whether the window is below its maximum because acks were recently slow.
     pub(super) fn is_narrowed(&self) -> bool {
         self.size.lock().controller.permits < PERMITS.1
-    }
-
-    /// The current limit on how long a batch may linger.
-    pub(super) fn linger_max(&self) -> Duration {
-        self.size.lock().controller.linger_max
     }
 
     /// Records the latency of an ack.
@@ -120,10 +110,9 @@ struct Size {
     controller: Controller,
 }
 
-/// Derives the window size and the linger limit from ack latency.
+/// Derives the window size from ack latency.
 struct Controller {
     permits: usize,
-    linger_max: Duration,
     /// The lowest latency of the current period and of the previous one.
     best: [Duration; 2],
     best_since: Instant,
@@ -135,15 +124,7 @@ struct Controller {
 impl Controller {
     fn new(now: Instant) -> Self {
         let (best, waited) = ([Duration::MAX; 2], Duration::ZERO);
-        Self {
-            permits: PERMITS.1,
-            linger_max: Duration::ZERO,
-            best,
-            best_since: now,
-            adjusted_at: now,
-            acks: 0,
-            waited,
-        }
+        Self { permits: PERMITS.1, best, best_since: now, adjusted_at: now, acks: 0, waited }
     }
 
     /// Records an ack. `used` is the number of permits in use.
@@ -164,10 +145,6 @@ impl Controller {
             false => self.permits * 3 / 2,
         };
         self.permits = permits.clamp(PERMITS.0, PERMITS.1);
-        self.linger_max = match self.waited / self.acks > best + BUSY_MARGIN {
-            true => (self.linger_max + LINGER_STEPS.0).min(LINGER_MAX),
-            false => self.linger_max.saturating_sub(LINGER_STEPS.1),
-        };
         (self.adjusted_at, self.acks, self.waited) = (now, 0, Duration::ZERO);
     }
 }
@@ -196,15 +173,14 @@ mod tests {
         let begun = Instant::now();
         let mut near = Controller::new(begun);
         let now = feed(&mut near, begun, |_| ms(2));
-        assert_eq!((near.permits, near.linger_max), (PERMITS.1, Duration::ZERO));
+        assert_eq!(near.permits, PERMITS.1);
         let now = feed(&mut near, now, |used| ms(2) * used as u32);
         assert_eq!(near.permits, PERMITS.0, "each batch costs 2 ms, however many go at once");
-        assert_eq!(near.linger_max, LINGER_MAX);
         feed(&mut near, now, |_| ms(3));
-        assert_eq!((near.permits, near.linger_max), (PERMITS.1, Duration::ZERO));
+        assert_eq!(near.permits, PERMITS.1);
         let mut far = Controller::new(begun);
         feed(&mut far, begun, |_| ms(150));
-        assert_eq!((far.permits, far.linger_max), (PERMITS.1, Duration::ZERO), "distance is not queueing");
+        assert_eq!(far.permits, PERMITS.1, "distance is not queueing");
     }
 
     #[tokio::test(start_paused = true)]
