@@ -6,7 +6,7 @@ mod lookup;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use meridian_control::{self, ControlMachine, OmitsHop};
+use meridian_control::{ControlMachine, OmitsHop};
 use meridian_model::topology::{Placement, Replica};
 use meridian_model::{GroupId, LogId, NodeId, TopicName};
 use meridian_raft::{FailureDetector, Group, PeerClocks};
@@ -209,11 +209,11 @@ impl Routes for Routing {
         let (tenant, namespace) = (topic.tenant(), topic.namespace());
         let checked = self.control.with_state(|machine| machine.check_named(tenant, namespace, named));
         checked.ok_or(RegionsError::NotReady)?.map_err(|error| match error {
-            control::RegionsError::NotReplicated(region) => {
+            meridian_control::RegionsError::NotReplicated(region) => {
                 let (tenant, namespace) = (tenant.to_owned(), namespace.to_owned());
                 RegionsError::NotReplicated { tenant, namespace, region }
             }
-            control::RegionsError::OmitsHop(OmitsHop { destination, hop }) => {
+            meridian_control::RegionsError::OmitsHop(OmitsHop { destination, hop }) => {
                 RegionsError::OmitsHop { destination: destination.to_string(), hop: hop.to_string() }
             }
         })
