@@ -1,7 +1,9 @@
 //! A single-node cluster on a real data directory.
 
+use std::cell::RefCell;
 use std::path::Path;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use meridian_cluster::data_dir::DataDir;
 use meridian_config::{ClusterConfig, Config, ListenConfig, NodeConfig, SeedNodeConfig, StorageConfig};
@@ -10,10 +12,25 @@ use meridian_net::authentication::{Anonymous, Authenticate};
 use meridian_sdk::{Client, ClientConfig, SystemClock};
 use meridian_server::{Node, NodeParts};
 use meridian_storage::RocksEngine;
-use meridian_storage::rocks::RocksOptions;
+use meridian_storage::rocks::{Closed, RocksOptions};
 
 const NODE: NodeId = NodeId(1);
 const CLUSTER: &str = "golden";
+
+/// Waits on drop until a database is closed.
+struct AwaitClose(Closed);
+
+impl Drop for AwaitClose {
+    fn drop(&mut self) {
+        self.0.wait(Duration::from_secs(60));
+    }
+}
+
+thread_local! {
+    /// The writer thread closes a database once the test's runtime is gone, and RocksDB aborts if the process exits
+    /// meanwhile. A thread-local is dropped after the runtime and before RocksDB's static objects.
+    static DATABASES: RefCell<Vec<AwaitClose>> = const { RefCell::new(Vec::new()) };
+}
 
 /// The node, and its folder, which is locked while it lives.
 pub(crate) struct Single {
@@ -73,6 +90,7 @@ impl Single {
     pub(crate) async fn start_with(data: &Path, host: &str, change: impl FnOnce(&mut NodeParts)) -> Self {
         let folder = DataDir::open(data, NODE, CLUSTER, || 1).expect("the folder opens");
         let engine = RocksEngine::open(&folder.engine(), &RocksOptions::default()).expect("the engine opens");
+        DATABASES.with_borrow_mut(|open| open.extend(engine.closed().map(AwaitClose)));
         let engine = Arc::new(engine);
         let alive = Arc::downgrade(&engine);
         // What this machine's disk has left is no part of the story.
