@@ -7,7 +7,7 @@ SHELL := /bin/bash
 # Finds the cargo that rustup installed, even without a login shell.
 export PATH := $(HOME)/.cargo/bin:$(PATH)
 
-# RocksDB takes ten minutes to compile on two cores. With sccache that happens once per machine, not once per clone.
+# RocksDB takes most of a first build. With sccache it is compiled once per machine, not once per clone.
 SCCACHE = $(shell command -v sccache || true)
 export RUSTC_WRAPPER ?= $(SCCACHE)
 
