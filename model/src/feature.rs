@@ -115,6 +115,8 @@ features! {
         "Journal checksums are salted per data directory, so a message body cannot pass for a journal record.";
     FencedNodes = 2, "fenced-nodes",
         "Nodes given up by an unsafe recovery are marked as fenced, so new partitions start on the survivors.";
+    Tenancy = 2, "tenancy",
+        "API tokens, grants and quotas can be stored, and follow a tenant to its other regions.";
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! need it.
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod batch;
 pub mod chain;
 pub mod clock;
@@ -16,6 +17,7 @@ pub mod limits;
 pub mod link;
 pub mod message;
 pub mod name;
+pub mod quota;
 pub mod ranges;
 pub mod refusal;
 pub mod region;

@@ -145,6 +145,17 @@ pub const CONTROL_SEGMENT_ENTRIES: u64 = 1_024;
 /// Like [`CONTROL_SEGMENT_ENTRIES`], for the size of the entries.
 pub const CONTROL_SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 
+/// The maximum length of a JWT's subject or of a client certificate's name.
+pub const SUBJECT_BYTES_MAX: usize = 256;
+/// The maximum number of API tokens of a tenant, and of the cluster's own principals.
+pub const TOKENS_TENANT_MAX: usize = 500;
+/// The maximum number of grants on a tenant and its resources, and on the cluster itself.
+pub const GRANTS_TENANT_MAX: usize = 1_000;
+/// The maximum number of quotas of a tenant and its resources.
+pub const QUOTAS_TENANT_MAX: usize = 500;
+/// The longest lifetime of an API token that expires: ten years.
+pub const TOKEN_LIFETIME_MS_MAX: u64 = 3_660 * 24 * 3_600_000;
+
 /// The maximum encoded size of a frame between regions. A frame is applied as one Raft entry.
 pub const GEO_FRAME_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// The maximum number of batches and skips in a frame between regions.

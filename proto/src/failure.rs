@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
+use meridian_model::access::ParseError;
+use meridian_model::quota::QuotaKey;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -61,6 +63,13 @@ impl Failure {
     /// Creates an `INVALID_ARGUMENT` failure for a field of a request.
     pub fn invalid(field: &str, why: impl ToString) -> Self {
         Self::new(ErrorReason::InvalidArgument, format!("{field}: {}", why.to_string())).with("field", field)
+    }
+
+    /// Creates the `QUOTA_EXCEEDED` failure for a quota with this limit.
+    pub fn quota_exceeded(key: &QuotaKey, limit: u64) -> Self {
+        let unit = if key.kind.is_bytes() { " bytes" } else { "" };
+        let failure = Self::new(ErrorReason::QuotaExceeded, format!("{key} is used up: the limit is {limit}{unit}"));
+        failure.with("quota", key.kind).with("resource", &key.resource).with("limit", limit)
     }
 
     /// Converts the failure to a gRPC status with error details.
@@ -120,6 +129,12 @@ impl Failure {
     }
 }
 
+impl From<ParseError> for Failure {
+    fn from(error: ParseError) -> Self {
+        Self::invalid(error.field, error.why)
+    }
+}
+
 impl From<Failure> for Status {
     fn from(failure: Failure) -> Self {
         failure.into_status()
@@ -140,10 +155,12 @@ fn code_of(reason: ErrorReason) -> Code {
         | ErrorReason::RegionNotReplicated
         | ErrorReason::RegionOmitsHop => Code::InvalidArgument,
         ErrorReason::Unauthenticated => Code::Unauthenticated,
+        ErrorReason::PermissionDenied => Code::PermissionDenied,
         ErrorReason::NotFound => Code::NotFound,
         ErrorReason::AlreadyExists => Code::AlreadyExists,
         ErrorReason::Conflict | ErrorReason::StaleEpoch | ErrorReason::StaleDelivery => Code::Aborted,
         ErrorReason::Limit
+        | ErrorReason::QuotaExceeded
         | ErrorReason::Throttled
         | ErrorReason::DiskFull
         | ErrorReason::TooManyProducers => Code::ResourceExhausted,
@@ -178,7 +195,7 @@ mod tests {
 
     #[test]
     fn every_reason_round_trips_through_a_status() {
-        for number in 1..=38 {
+        for number in 1..=40 {
             let reason = ErrorReason::try_from(number).expect("a published reason");
             let sent = Failure::new(reason, "why").with("node", 3);
             let got = Failure::from_status(&sent.clone().into_status());

@@ -115,6 +115,11 @@ pub enum ErrorReason {
     /// done. Responses carry that key; a client that copies it into its requests cannot act on the wrong cluster.
     /// Metadata: `expected` and `current`.
     WrongCluster = 38,
+    /// The caller lacks a grant for the request. The answer is the same whether or not the resource exists. Metadata:
+    /// `action` and `resource`.
+    PermissionDenied = 39,
+    /// A quota other than a rate is used up, and nothing was done. Metadata: `quota`, `resource` and `limit`.
+    QuotaExceeded = 40,
 }
 impl ErrorReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -162,6 +167,8 @@ impl ErrorReason {
             Self::RegionLost => "ERROR_REASON_REGION_LOST",
             Self::Unauthenticated => "ERROR_REASON_UNAUTHENTICATED",
             Self::WrongCluster => "ERROR_REASON_WRONG_CLUSTER",
+            Self::PermissionDenied => "ERROR_REASON_PERMISSION_DENIED",
+            Self::QuotaExceeded => "ERROR_REASON_QUOTA_EXCEEDED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -206,6 +213,8 @@ impl ErrorReason {
             "ERROR_REASON_REGION_LOST" => Some(Self::RegionLost),
             "ERROR_REASON_UNAUTHENTICATED" => Some(Self::Unauthenticated),
             "ERROR_REASON_WRONG_CLUSTER" => Some(Self::WrongCluster),
+            "ERROR_REASON_PERMISSION_DENIED" => Some(Self::PermissionDenied),
+            "ERROR_REASON_QUOTA_EXCEEDED" => Some(Self::QuotaExceeded),
             _ => None,
         }
     }
@@ -680,6 +689,9 @@ pub mod publish_request {
 pub struct PublishResponse {
     #[prost(message, optional, tag = "1")]
     pub ack: ::core::option::Option<PublishAck>,
+    /// Present if a rate quota delayed the request.
+    #[prost(message, optional, tag = "2")]
+    pub throttled: ::core::option::Option<PublishThrottled>,
 }
 /// Confirms that a batch is stored and can be read.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -743,7 +755,7 @@ pub struct PublishBatch {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PublishStreamResponse {
-    #[prost(oneof = "publish_stream_response::Response", tags = "1, 2, 3")]
+    #[prost(oneof = "publish_stream_response::Response", tags = "1, 2, 3, 4")]
     pub response: ::core::option::Option<publish_stream_response::Response>,
 }
 /// Nested message and enum types in `PublishStreamResponse`.
@@ -756,6 +768,8 @@ pub mod publish_stream_response {
         Ack(super::PublishBatchAck),
         #[prost(message, tag = "3")]
         Failure(super::PublishBatchFailure),
+        #[prost(message, tag = "4")]
+        Throttled(super::PublishThrottled),
     }
 }
 /// The first response of a publish stream, with its flow control limits.
@@ -768,6 +782,23 @@ pub struct PublishOpened {
     /// The maximum number of batches that await a response, per producer and partition.
     #[prost(uint32, tag = "2")]
     pub inflight_batches_max: u32,
+}
+/// Reports that a rate quota delays publishing. Nothing has failed. On a stream it is repeated at least once a second
+/// while batches wait, and a client should not time them out meanwhile.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PublishThrottled {
+    /// The quota's name, such as `publish-bytes`.
+    #[prost(string, tag = "1")]
+    pub quota: ::prost::alloc::string::String,
+    /// The tenant, namespace or topic that has the quota.
+    #[prost(string, tag = "2")]
+    pub resource: ::prost::alloc::string::String,
+    /// The limit, per second.
+    #[prost(uint64, tag = "3")]
+    pub limit: u64,
+    /// How long the request, or the stream's oldest waiting batch, has waited, in milliseconds.
+    #[prost(uint64, tag = "4")]
+    pub delay_ms: u64,
 }
 /// Reports that a batch is stored.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -9,21 +9,24 @@ use anyhow::{Context, Result, bail};
 use prost::Message;
 
 /// The public API, which server reflection lists.
-const PUBLIC: [&str; 9] = [
+const PUBLIC: [&str; 11] = [
     "meridian/v1/error.proto",
     "meridian/v1/metadata.proto",
     "meridian/v1/publish.proto",
     "meridian/v1/read.proto",
     "meridian/v1/regions.proto",
     "meridian/v1/subscribe.proto",
+    "meridian/admin/v1/access.proto",
     "meridian/admin/v1/admin.proto",
     "meridian/admin/v1/geo.proto",
+    "meridian/admin/v1/quota.proto",
     "meridian/admin/v1/subscription.proto",
 ];
 /// The protocols between nodes and between regions.
-const INTERNAL: [&str; 4] = [
+const INTERNAL: [&str; 5] = [
     "meridian/internal/v1/audit.proto",
     "meridian/internal/v1/peer.proto",
+    "meridian/internal/v1/quota.proto",
     "meridian/geo/v1/audit.proto",
     "meridian/geo/v1/geo.proto",
 ];
