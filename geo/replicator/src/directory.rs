@@ -10,7 +10,9 @@ use meridian_model::{Region, RegionSet, TopicName};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-/// How often the control state is checked for changes.
+use crate::link_tokens::TokenFiles;
+
+/// How often the control state and the token files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The current region configuration. `None`: the cluster does not belong to a region.
@@ -47,19 +49,27 @@ fn partitions_that_leave(machine: &ControlMachine, here: &Region) -> u32 {
 }
 
 /// Publishes the region configuration whenever it changes, until all receivers are dropped.
-pub(crate) async fn track(control: Arc<ControlPlane>, sender: watch::Sender<Option<Arc<Regions>>>) {
+pub(crate) async fn track(
+    control: Arc<ControlPlane>,
+    mut tokens: TokenFiles,
+    sender: watch::Sender<Option<Arc<Regions>>>,
+) {
     let mut look = tokio::time::interval(POLL_INTERVAL);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut seen = None;
     while !sender.is_closed() {
         look.tick().await;
+        let new_tokens = tokens.reload().await;
         let applied = control.group().and_then(|group| group.view().applied().index);
-        if applied == seen {
+        if applied == seen && !new_tokens {
             continue;
         }
         seen = applied;
         let nodes = u32::try_from(control.member_count()).unwrap_or(u32::MAX).max(1);
-        let found = control.with_state(|machine| regions(machine, nodes)).flatten();
+        let mut found = control.with_state(|machine| regions(machine, nodes)).flatten();
+        for link in found.iter_mut().flat_map(|regions| regions.links.values_mut()) {
+            tokens.supply(&link.region, &mut link.tokens);
+        }
         sender.send_if_modified(|known| {
             let changed = known.as_deref() != found.as_ref();
             if changed {

@@ -300,7 +300,8 @@ fn config(site: &Site, raft_port: u16) -> Config {
             ..ListenConfig::default()
         },
         tls: None,
-        geo: site.region.clone().map(|region| GeoConfig { region }),
+        auth: None,
+        geo: site.region.clone().map(GeoConfig::new),
         raft: Default::default(),
         membership: Default::default(),
         storage: StorageConfig { unsafe_no_sync: site.lies, ..StorageConfig::default() },

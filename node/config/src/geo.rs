@@ -1,5 +1,8 @@
 //! The `[geo]` section, which makes the cluster a region.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
 use meridian_model::Region;
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +14,17 @@ use super::{Config, ConfigError};
 pub struct GeoConfig {
     /// Name of the region, identical on every node of the cluster. It cannot be changed later.
     pub region: Region,
+    /// For each linked region, the path of a file with the token that this node presents to it, such as
+    /// `{ us = "/etc/meridian/us.token" }`. It applies if the link stores no token, and is reloaded when it changes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub link_token_files: BTreeMap<Region, PathBuf>,
+}
+
+impl GeoConfig {
+    /// The section with only the region's name.
+    pub fn new(region: Region) -> Self {
+        Self { region, link_token_files: BTreeMap::new() }
+    }
 }
 
 /// Rejects `listen.geo` without a region name, and `listen.advertise_geo` without `listen.geo`.

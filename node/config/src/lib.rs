@@ -4,6 +4,7 @@
 //! understandable on its own.
 #![forbid(unsafe_code)]
 
+mod auth;
 mod exposure;
 mod geo;
 mod limits;
@@ -16,6 +17,7 @@ use meridian_api::GroupConfig;
 use meridian_model::feature::{FeatureLevel, LevelRange};
 use serde::{Deserialize, Serialize};
 
+pub use auth::{AuthConfig, JwtConfig};
 pub use geo::GeoConfig;
 pub use limits::{LimitsConfig, WINDOW_BYTES_MAX, WINDOW_BYTES_MIN};
 pub use membership::MembershipConfig;
@@ -34,6 +36,9 @@ pub struct Config {
     /// The certificates for TLS. Without this section, no connection is encrypted.
     #[serde(default)]
     pub tls: Option<TlsConfig>,
+    /// Authentication and permissions. Without this section, every caller may do everything.
+    #[serde(default)]
+    pub auth: Option<AuthConfig>,
     /// The cluster's region name. Without this section, the cluster cannot be linked to other regions.
     #[serde(default)]
     pub geo: Option<GeoConfig>,
@@ -312,10 +317,19 @@ impl Config {
         }
         self.limits.check()?;
         geo::check(self)?;
-        if self.tls.is_some() {
+        if let Some(section) = &self.tls {
             tls::check(&self.cluster.name)?;
+            section.check_trust_roots(&self.listen)?;
+        }
+        if let Some(auth) = &self.auth {
+            auth.check()?;
         }
         exposure::check(self)
+    }
+
+    /// Describes each valid setting that leaves the node open to other machines, for the log at startup.
+    pub fn exposure_warnings(&self) -> Vec<String> {
+        exposure::warnings(self)
     }
 
     /// The timeouts for the node's Raft groups.
@@ -388,6 +402,36 @@ mod tests {
     fn metrics_beyond_loopback_are_rejected_even_with_tls() {
         let refused = check_error(&format!("{GOOD}\nmetrics = \"0.0.0.0:0\"\n{TLS}"));
         assert!(refused.starts_with("listen.metrics"), "{refused}");
+    }
+
+    fn warnings(text: &str) -> Vec<String> {
+        toml::from_str::<Config>(text).expect("parses").exposure_warnings()
+    }
+
+    #[test]
+    fn exposed_listeners_are_warned_of_without_auth_or_tls() {
+        let beyond = GOOD.replace("127.0.0.1:0", "0.0.0.0:0");
+        for safe in [GOOD.to_string(), format!("{GOOD}\n[auth]"), format!("{beyond}{TLS}[auth]")] {
+            assert!(warnings(&safe).is_empty(), "{safe}");
+        }
+        let open = warnings(&format!("{beyond}{TLS}"));
+        assert!(matches!(&open[..], [only] if only.contains("(listen.client, listen.raft)")), "{open:?}");
+        let plain = warnings(&format!("{beyond}\n[auth]"));
+        assert_eq!(plain.len(), 2, "{plain:?}");
+        assert!(
+            plain[0].contains("UNENCRYPTED: listen.client") && plain[1].contains("BYPASSED"),
+            "{plain:?}"
+        );
+    }
+
+    #[test]
+    fn trust_root_without_effect_is_rejected() {
+        let (admin, optional) = ("admin = \"127.0.0.1:0\"", "client_certificates = \"optional\"");
+        assert_eq!(check_error(&format!("{GOOD}{admin}{TLS}{optional}\nadmin_ca = \"a\"")), "");
+        let refused = check_error(&format!("{GOOD}{TLS}{optional}\nadmin_ca = \"a\""));
+        assert!(refused.starts_with("tls.admin_ca: requires `listen.admin`"), "{refused}");
+        let refused = check_error(&format!("{GOOD}{TLS}client_ca = \"a\""));
+        assert!(refused.starts_with("tls.client_ca: requires `tls.client_certificates`"), "{refused}");
     }
 
     const GEO: &str = "\n[geo]\nregion = \"eu\"\n";

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use meridian_config::Config;
+use meridian_config::{Config, JwtConfig};
 use toml::{Table, Value};
 
 /// A file with every required key and no other.
@@ -13,8 +13,12 @@ node = { id = 1, data = "data" }
 cluster = { name = "name", nodes = [{ id = 1, client = "a:1", raft = "a:2" }] }
 listen = { client = "a:1", raft = "a:2" }
 tls = { certificate = "c", key = "k", ca = "a" }
+auth = {}
 geo = { region = "eu" }
 "#;
+
+/// The required keys of `[auth.jwt]`.
+const REQUIRED_JWT: &str = "issuer = 'i'\naudience = 'a'";
 
 struct Field {
     name: String,
@@ -97,6 +101,9 @@ fn configuration_reference_matches_the_code() {
     let seed = fields(&source, "SeedNodeConfig");
     let seed = table(&seed, Some(&given["cluster"]["nodes"][0]), &parsed["cluster"]["nodes"][0]);
     replace_table(&mut page, "`[[cluster.nodes]]`", &seed);
+    let given = Value::Table(REQUIRED_JWT.parse().expect("TOML"));
+    let parsed = Value::try_from(JwtConfig::new("i", "a")).expect("serializes");
+    replace_table(&mut page, "`[auth.jwt]`", &table(&fields(&source, "JwtConfig"), Some(&given), &parsed));
 
     if std::env::var_os("MERIDIAN_WRITE_REFERENCE").is_some() {
         fs::write(&path, page).expect("writes");

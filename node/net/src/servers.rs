@@ -13,7 +13,6 @@ use tonic::transport::server::Router;
 use tower::layer::util::{Identity, Stack};
 
 use crate::acceptor::{Acceptor, Bounds, HttpListener, ProbationBounds, TlsPolicy};
-use crate::authentication::{Authenticate, Authentication};
 use crate::listen::Bound;
 use crate::request_limits::RequestLimiter;
 use crate::tls::{ForClients, ForNodes, ForRegions, Tls};
@@ -41,9 +40,6 @@ const GEO_EVICTION_GRACE: Duration = Duration::from_millis(750);
 /// How long a connection to the metrics listener is safe from eviction: the time for a scrape.
 const METRICS_EVICTION_GRACE: Duration = Duration::from_millis(250);
 
-/// A server that authenticates each request and then applies the request limits.
-pub type Guarded = Server<Stack<RequestLimiter, Stack<Authentication, Identity>>>;
-
 /// A server with the given flow-control window and maximum frame size.
 fn server(limits: &LimitsConfig, window_bytes: u32, frame_bytes_max: u32) -> Server {
     let keepalive = Some(Duration::from_millis(limits.keepalive_ms));
@@ -59,16 +55,10 @@ fn server(limits: &LimitsConfig, window_bytes: u32, frame_bytes_max: u32) -> Ser
         .http2_max_local_error_reset_streams(Some(LOCAL_RESETS_MAX))
 }
 
-/// Builds the server of the client or admin listener.
-pub fn for_clients(
-    limits: &LimitsConfig,
-    authentication: &Arc<dyn Authenticate>,
-    limiter: &RequestLimiter,
-) -> Guarded {
+/// Builds the server of the client or admin listener. The caller adds the gate and a [`RequestLimiter`] as layers.
+pub fn for_clients(limits: &LimitsConfig) -> Server {
     server(limits, limits.client_window(), CLIENT_FRAME_BYTES_MAX)
         .timeout(Duration::from_millis(limits.request_ms_max))
-        .layer(Authentication(Arc::clone(authentication)))
-        .layer(limiter.clone())
 }
 
 /// Builds the server of the raft listener. It has no request limiter: nodes are few and limit their own load, and
@@ -104,13 +94,15 @@ fn bounds(limits: &LimitsConfig, connections_max: usize, per_address_max: usize)
 /// The acceptor of the client listener.
 pub fn client_acceptor(limits: &LimitsConfig, tls: Option<&Arc<Tls>>) -> Acceptor {
     let bounds = bounds(limits, limits.client_connections_max, limits.client_connections_per_address_max);
-    Acceptor { name: "client", bounds, tls_policy: tls.map(client_tls_policy), probation: None }
+    let tls_policy = tls.map(|tls| client_tls_policy(tls, false));
+    Acceptor { name: "client", bounds, tls_policy, probation: None }
 }
 
 /// The acceptor of the admin listener.
 pub fn admin_acceptor(limits: &LimitsConfig, tls: Option<&Arc<Tls>>) -> Acceptor {
     let bounds = bounds(limits, limits.admin_connections_max, limits.admin_connections_max);
-    Acceptor { name: "admin", bounds, tls_policy: tls.map(client_tls_policy), probation: None }
+    let tls_policy = tls.map(|tls| client_tls_policy(tls, true));
+    Acceptor { name: "admin", bounds, tls_policy, probation: None }
 }
 
 /// The acceptor of the raft listener.
@@ -148,8 +140,8 @@ pub fn metrics_listener(limits: &LimitsConfig, bound: Bound) -> HttpListener {
 /// Longer than any node runs.
 const NEVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-fn client_tls_policy(tls: &Arc<Tls>) -> Arc<dyn TlsPolicy> {
-    Arc::new(ForClients(Arc::clone(tls)))
+fn client_tls_policy(tls: &Arc<Tls>, admin: bool) -> Arc<dyn TlsPolicy> {
+    Arc::new(ForClients { tls: Arc::clone(tls), admin })
 }
 
 /// A listener ended although the node was not stopping.

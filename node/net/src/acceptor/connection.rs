@@ -9,6 +9,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use meridian_model::NodeId;
+use meridian_raft::runtime::next_random;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Instant, Sleep};
 use tonic::transport::server::Connected;
@@ -32,8 +34,12 @@ pub struct Peer(Arc<PeerState>);
 struct PeerState {
     /// The nodes that the peer's certificate names. `None` if the peer presented no certificate.
     nodes: Option<Vec<NodeId>>,
-    /// The DNS names in the peer's certificate. Set only on the geo listener.
+    /// The DNS names in the peer's certificate.
     names: Vec<String>,
+    /// Whether the certificate identifies a client, by its first name.
+    is_client: bool,
+    id: OnceLock<u64>,
+    attachments: Mutex<http::Extensions>,
     in_flight: AtomicUsize,
     /// Counts every start and every end of a request.
     request_events: AtomicU64,
@@ -55,19 +61,41 @@ impl Peer {
         Self(Arc::default())
     }
 
-    /// A peer whose certificate names these nodes of this cluster.
-    pub fn known(nodes: Vec<NodeId>) -> Self {
-        Self(Arc::new(PeerState { nodes: Some(nodes), ..PeerState::default() }))
+    /// A peer whose certificate has these DNS names, which name these nodes of this cluster.
+    pub fn known(nodes: Vec<NodeId>, names: Vec<String>) -> Self {
+        Self(Arc::new(PeerState { nodes: Some(nodes), names, ..PeerState::default() }))
     }
 
-    /// A peer in another region whose certificate has these DNS names.
+    /// A client whose certificate has these DNS names.
+    pub fn client(names: Vec<String>) -> Self {
+        Self(Arc::new(PeerState { nodes: Some(Vec::new()), names, is_client: true, ..PeerState::default() }))
+    }
+
+    /// A peer whose certificate has these DNS names, and that is neither a client nor acting as a node of this cluster.
     pub fn named(names: Vec<String>) -> Self {
         Self(Arc::new(PeerState { nodes: Some(Vec::new()), names, ..PeerState::default() }))
     }
 
-    /// The DNS names in the peer's certificate. Empty except on the geo listener.
+    /// The DNS names in the peer's verified certificate. Empty if it presented none.
     pub fn names(&self) -> &[String] {
         &self.0.names
+    }
+
+    /// The first DNS name of a verified client certificate. `None` for the certificate of a node of any cluster, and
+    /// on the raft and geo listeners.
+    pub fn client_name(&self) -> Option<&str> {
+        self.0.names.first().filter(|_| self.0.is_client).map(String::as_str)
+    }
+
+    /// The connection's id. It is 64 random bits, so it also differs from the ids that the node used before a restart.
+    pub fn id(&self) -> u64 {
+        *self.0.id.get_or_init(next_random)
+    }
+
+    /// Values that services keep for the life of the connection. They are dropped when it closes; a value that a
+    /// request attaches after that is dropped when the connection's last request ends.
+    pub fn attachments(&self) -> &Mutex<http::Extensions> {
+        &self.0.attachments
     }
 
     /// The nodes that the peer may act as, or `None` if it presented no certificate.
@@ -113,6 +141,14 @@ pub struct ConnectionHook {
     peer: Peer,
     monitor: Monitor,
     _permit: Option<Permit>,
+}
+
+impl Drop for ConnectionHook {
+    fn drop(&mut self) {
+        // Their destructors run after the lock is released.
+        let attachments = std::mem::take(&mut *self.peer.attachments().lock());
+        drop(attachments);
+    }
 }
 
 impl Connection {
@@ -282,6 +318,24 @@ mod tests {
             pings += 1;
             assert!(pings < 1_000, "the flood was not stopped");
         }
+    }
+
+    #[tokio::test]
+    async fn attachments_are_dropped_when_the_connection_closes() {
+        let (_client, connection, peer) = connected().await;
+        let attached = Arc::new(());
+        peer.attachments().lock().insert(Arc::clone(&attached));
+        assert_eq!(Arc::strong_count(&attached), 2);
+        drop(connection);
+        assert_eq!(Arc::strong_count(&attached), 1, "although a request still holds the peer");
+    }
+
+    #[test]
+    fn peer_id_is_stable_and_differs_between_connections() {
+        let (one, other) = (Peer::unknown(), Peer::unknown());
+        let request = one.clone();
+        assert_eq!(one.id(), request.id());
+        assert_ne!(one.id(), other.id());
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! A node's TLS configuration, reloaded when its certificate, key or CA file changes.
+//! A node's TLS configuration, reloaded when its certificate, key or a CA file changes.
 //!
 //! Clients present a certificate if the configuration requires it. Nodes always do. A node's certificate has the DNS
 //! name `node-{id}.{cluster}.meridian`, which identifies it on both incoming and outgoing connections.
@@ -19,16 +19,17 @@ use meridian_config::{ClientCertificates, TlsConfig};
 use meridian_model::NodeId;
 use parking_lot::RwLock;
 use rustls::client::Resumption;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::UnixTime;
 use rustls::server::WebPkiClientVerifier;
-use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
 
 use files::{Contents, Files};
 use verify::Defect;
 
 pub(crate) use clients::ForClients;
-pub use names::advertised_hosts;
-pub use names::node_name;
+pub use names::{advertised_hosts, is_node_name, node_name};
 pub(crate) use nodes::ForNodes;
 pub(crate) use regions::ForRegions;
 
@@ -59,6 +60,8 @@ pub struct Tls {
     own: NodeId,
     /// Names that a new certificate must carry if the one in use does.
     hosts: Vec<String>,
+    /// Whether the node has `[auth]`. Clients are then not trusted, so only a node's certificate can name a region.
+    authenticates: bool,
     current: RwLock<Current>,
 }
 
@@ -74,19 +77,23 @@ struct Current {
 /// The rustls configurations made from one set of files.
 struct Configs {
     for_clients: Arc<ServerConfig>,
+    for_operators: Arc<ServerConfig>,
     for_nodes: Arc<ServerConfig>,
     for_regions: Arc<ServerConfig>,
     dialing: Arc<ClientConfig>,
+    dialing_regions: Arc<ClientConfig>,
 }
 
 impl Tls {
     /// Reads the files, which blocks. Fails if they are inconsistent or the certificate does not name this node. Other
-    /// defects are only logged, because there is no older certificate to fall back on.
+    /// defects are only logged, because there is no older certificate to fall back on. `authenticates` says whether the
+    /// node has an `[auth]` section.
     pub fn load(
         config: &TlsConfig,
         cluster: &str,
         own: NodeId,
         hosts: Vec<String>,
+        authenticates: bool,
     ) -> Result<Arc<Self>, TlsError> {
         let contents = Contents::read(config);
         let files = Files::parse(&contents, config)?;
@@ -94,7 +101,8 @@ impl Tls {
         let defects = verify::defects(&files, &hosts, UnixTime::now());
         warn_of(&defects);
         let current = RwLock::new(Current { contents, files, defects, configs });
-        Ok(Arc::new(Self { config: config.clone(), cluster: cluster.to_string(), own, hosts, current }))
+        let (config, cluster) = (config.clone(), cluster.to_string());
+        Ok(Arc::new(Self { config, cluster, own, hosts, authenticates, current }))
     }
 
     /// Verifies new files and puts them to use. On failure the files in use stay.
@@ -128,7 +136,6 @@ fn warn_of(defects: &[Defect]) {
 }
 
 fn make(files: &Files, config: &TlsConfig, cluster: &str, own: NodeId) -> Result<Configs, TlsError> {
-    let unfit = |error: &dyn std::fmt::Display| TlsError::Unfit(error.to_string());
     let known = names::nodes_in(&files.chain[0], cluster);
     if !known.contains(&own) {
         let needed = node_name(own, cluster);
@@ -141,47 +148,66 @@ fn make(files: &Files, config: &TlsConfig, cluster: &str, own: NodeId) -> Result
             ),
         });
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier =
-        WebPkiClientVerifier::builder_with_provider(Arc::clone(&files.roots), Arc::clone(&provider))
-            .build()
-            .map_err(|error| unfit(&error))?;
-    let server = || {
-        let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
-        builder.with_protocol_versions(VERSIONS).map_err(|error| unfit(&error))
-    };
-    let for_clients = match config.client_certificates {
-        ClientCertificates::None => server()?.with_no_client_auth(),
-        ClientCertificates::Required => server()?.with_client_cert_verifier(Arc::clone(&verifier)),
-    };
-    // A region that presents no certificate may authenticate with a token.
-    let optional_verifier =
-        WebPkiClientVerifier::builder_with_provider(Arc::clone(&files.roots), Arc::clone(&provider))
-            .allow_unauthenticated()
-            .build()
-            .map_err(|error| unfit(&error))?;
-    let for_regions = server()?.with_client_cert_verifier(optional_verifier);
-    let only_nodes = Arc::new(nodes::OnlyNodes { chain: verifier, cluster: cluster.to_string() });
-    let for_nodes = server()?.with_client_cert_verifier(only_nodes);
-    let with_certificate = |builder: rustls::ConfigBuilder<ServerConfig, rustls::server::WantsServerCert>| {
-        let made = builder.with_single_cert(files.chain.clone(), files.key.clone_key());
-        let mut made = made.map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => unfit(&"the key in tls.key does not match tls.certificate"),
-            other => unfit(&other),
-        })?;
-        made.alpn_protocols = vec![b"h2".to_vec()];
-        Ok::<_, TlsError>(Arc::new(made))
-    };
-    let (for_clients, for_nodes, for_regions) =
-        (with_certificate(for_clients)?, with_certificate(for_nodes)?, with_certificate(for_regions)?);
-    let dialing = ClientConfig::builder_with_provider(Arc::clone(&provider))
+    let of_clients = |roots: &Arc<RootCertStore>| verifier(roots, config.client_certificates);
+    let chain = verifier(&files.roots, ClientCertificates::Required)?;
+    let only_nodes = Arc::new(nodes::OnlyNodes { chain, cluster: cluster.to_string() });
+    Ok(Configs {
+        for_clients: accepting(files, of_clients(&files.client_roots)?)?,
+        for_operators: accepting(files, of_clients(&files.admin_roots)?)?,
+        for_nodes: accepting(files, only_nodes)?,
+        // A region that presents no certificate may authenticate with a token.
+        for_regions: accepting(files, verifier(&files.geo_roots, ClientCertificates::Optional)?)?,
+        dialing: dialing(files, &files.roots)?,
+        dialing_regions: dialing(files, &files.geo_roots)?,
+    })
+}
+
+fn unfit(error: impl std::fmt::Display) -> TlsError {
+    TlsError::Unfit(error.to_string())
+}
+
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Verifies the certificates of those who connect against `roots`.
+fn verifier(
+    roots: &Arc<RootCertStore>,
+    certificates: ClientCertificates,
+) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider());
+    match certificates {
+        ClientCertificates::None => Ok(WebPkiClientVerifier::no_client_auth()),
+        ClientCertificates::Optional => builder.allow_unauthenticated().build().map_err(unfit),
+        ClientCertificates::Required => builder.build().map_err(unfit),
+    }
+}
+
+/// The configuration of one listener. Each has its own session cache, so no session resumes under other trust roots.
+fn accepting(files: &Files, verifier: Arc<dyn ClientCertVerifier>) -> Result<Arc<ServerConfig>, TlsError> {
+    let made = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(VERSIONS)
-        .map_err(|error| unfit(&error))?
-        .with_root_certificates(Arc::clone(&files.roots))
-        .with_client_auth_cert(files.chain.clone(), files.key.clone_key());
-    let mut dialing = dialing.map_err(|error| unfit(&error))?;
-    dialing.alpn_protocols = vec![b"h2".to_vec()];
+        .map_err(unfit)?
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(files.chain.clone(), files.key.clone_key());
+    let mut made = made.map_err(|error| match error {
+        rustls::Error::InconsistentKeys(_) => unfit("the key in tls.key does not match tls.certificate"),
+        other => unfit(other),
+    })?;
+    made.alpn_protocols = vec![b"h2".to_vec()];
+    Ok(Arc::new(made))
+}
+
+/// The configuration for connecting to peers whose certificates chain to `roots`.
+fn dialing(files: &Files, roots: &Arc<RootCertStore>) -> Result<Arc<ClientConfig>, TlsError> {
+    let mut made = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(VERSIONS)
+        .map_err(unfit)?
+        .with_root_certificates(Arc::clone(roots))
+        .with_client_auth_cert(files.chain.clone(), files.key.clone_key())
+        .map_err(unfit)?;
+    made.alpn_protocols = vec![b"h2".to_vec()];
     // Every connection verifies the certificates again.
-    dialing.resumption = Resumption::disabled();
-    Ok(Configs { for_clients, for_nodes, for_regions, dialing: Arc::new(dialing) })
+    made.resumption = Resumption::disabled();
+    Ok(Arc::new(made))
 }

@@ -13,6 +13,11 @@ pub fn node_name(node: NodeId, cluster: &str) -> String {
     format!("node-{}.{}{SUFFIX}", node.0, cluster.to_ascii_lowercase())
 }
 
+/// Whether a DNS name is reserved for nodes, of any cluster. A certificate with such a name never identifies a client.
+pub fn is_node_name(name: &str) -> bool {
+    name.trim_end_matches('.').to_ascii_lowercase().ends_with(SUFFIX)
+}
+
 /// The names by which clients and other regions may know a node: the hosts of its addresses, and its region.
 pub fn advertised_hosts(config: &Config) -> Vec<String> {
     let listen = &config.listen;

@@ -69,7 +69,7 @@ impl TlsPolicy for ForNodes {
     }
 
     fn peer(&self, certificate: &CertificateDer<'_>) -> Peer {
-        Peer::known(names::nodes_in(certificate, &self.0.cluster))
+        Peer::known(names::nodes_in(certificate, &self.0.cluster), names::all_in(certificate))
     }
 
     fn explain(&self, error: &rustls::Error) -> String {

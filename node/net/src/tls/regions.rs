@@ -23,7 +23,10 @@ impl TlsPolicy for ForRegions {
     }
 
     fn peer(&self, certificate: &CertificateDer<'_>) -> Peer {
-        Peer::named(names::all_in(certificate))
+        let all = names::all_in(certificate);
+        // Under a shared CA, a client that is named like a region must not pass for it.
+        let counts = !self.0.authenticates || all.iter().any(|name| names::is_node_name(name));
+        if counts { Peer::named(all) } else { Peer::unknown() }
     }
 
     fn explain(&self, error: &rustls::Error) -> String {
@@ -39,7 +42,7 @@ impl Tls {
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
         let stream = TcpStream::connect(&address).await?;
         stream.set_nodelay(true)?;
-        let connector = TlsConnector::from(Arc::clone(&self.current.read().configs.dialing));
+        let connector = TlsConnector::from(Arc::clone(&self.current.read().configs.dialing_regions));
         let secured = async {
             let mut stream = connector.connect(name, stream).await?;
             // In TLS 1.3 the server verifies our certificate after our side of the handshake has finished. Its first
@@ -57,13 +60,16 @@ fn unauthorized(address: &str, error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Refused>()) {
         Some(Refused::AlertReceived(alert)) => {
             let message = format!(
-                "the region at {address} refused this node's certificate: {alert:?}; check tls.ca there"
+                "the region at {address} refused this node's certificate: {alert:?}; check tls.ca there, or \
+                 tls.geo_ca if it is set"
             );
             io::Error::new(io::ErrorKind::PermissionDenied, message)
         }
         Some(Refused::InvalidCertificate(why)) => {
-            let message =
-                format!("the certificate of the region at {address} is refused: {why}; check tls.ca here");
+            let message = format!(
+                "the certificate of the region at {address} is refused: {why}; check tls.ca here, or tls.geo_ca \
+                 if it is set"
+            );
             io::Error::new(io::ErrorKind::PermissionDenied, message)
         }
         _ => error,

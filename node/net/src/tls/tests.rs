@@ -1,5 +1,7 @@
 //! Tests which files a reload accepts and which it rejects.
 
+mod listeners;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -86,12 +88,23 @@ fn write(config: &TlsConfig, leaf: &Leaf, ca: &str) {
 
 impl Fixture {
     fn new(leaf: &Leaf, ca: &str) -> Self {
+        Self::with(leaf, ca, false, |_| {})
+    }
+
+    fn with(leaf: &Leaf, ca: &str, authenticates: bool, adjust: impl FnOnce(&mut TlsConfig)) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let [certificate, key, ca_path] =
-            ["node.pem", "node.key", "ca.pem"].map(|name| directory.path().join(name));
-        let config = TlsConfig { certificate, key, ca: ca_path, client_certificates: Default::default() };
+        let mut config = TlsConfig {
+            certificate: directory.path().join("node.pem"),
+            key: directory.path().join("node.key"),
+            ca: directory.path().join("ca.pem"),
+            client_ca: None,
+            admin_ca: None,
+            geo_ca: None,
+            client_certificates: ClientCertificates::None,
+        };
+        adjust(&mut config);
         write(&config, leaf, ca);
-        let tls = Tls::load(&config, "blue", NodeId(1), vec![HOST.into()]).expect("loaded");
+        let tls = Tls::load(&config, "blue", NodeId(1), vec![HOST.into()], authenticates).expect("loaded");
         Self { watcher: Watcher::new(Arc::clone(&tls)), tls, _directory: directory }
     }
 

@@ -207,10 +207,11 @@ impl Region {
                 ..ListenConfig::default()
             },
             tls: None,
+            auth: None,
             geo: self
                 .settings
                 .geo
-                .map(|name| GeoConfig { region: name.to_owned().try_into().expect("a name") }),
+                .map(|name| GeoConfig::new(name.to_owned().try_into().expect("a name"))),
             raft: RaftConfig {
                 heartbeat_ms: 100,
                 election_ms_min,

@@ -66,6 +66,7 @@ fn config(data: &Path, host: &str) -> Config {
         cluster: ClusterConfig { name: CLUSTER.into(), nodes: vec![founder], initial_feature_level: None },
         listen,
         tls: None,
+        auth: None,
         geo: None,
         raft: Default::default(),
         membership: Default::default(),

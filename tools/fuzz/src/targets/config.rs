@@ -84,5 +84,10 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let founder = "{ id = 1, client = \"127.0.0.1:1\", raft = \"127.0.0.1:2\" }";
     let brief = [1, 2, 3].map(|id| format!("{{ id = {id}, client = \"a\", raft = \"b\" }}")).join(", ");
     let brief = SHORT.replace(founder, &brief);
-    vec![SHORT.into(), brief.into(), everything.into(), encrypted.into(), linked.into(), trusted.into()]
+    let authenticated = format!(
+        "{SHORT}[auth]\nbootstrap_token_file = \"t\"\naudit_topic = \"a/b/c\"\n[auth.jwt]\nissuer = \"i\"\n\
+         audience = \"a\"\njwks_url = \"https://login.example:8443/keys\"\njwks_ca = \"c\"\n"
+    );
+    let seeds = [SHORT.to_string(), brief, everything, encrypted, linked, trusted, authenticated];
+    seeds.into_iter().map(String::into_bytes).collect()
 }
