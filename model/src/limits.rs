@@ -147,6 +147,14 @@ pub const CONTROL_SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 
 /// The maximum length of a JWT's subject or of a client certificate's name.
 pub const SUBJECT_BYTES_MAX: usize = 256;
+/// The maximum length of the token in an `authorization` header.
+pub const BEARER_TOKEN_BYTES_MAX: usize = 8 * 1024;
+/// The maximum size of a JWKS, and of a file that the `[auth]` section names.
+pub const KEY_DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
+/// The maximum number of usable keys in one JWKS or key file.
+pub const KEYS_DOCUMENT_MAX: usize = 64;
+/// The maximum number of verified JWTs that a node remembers.
+pub const JWTS_CACHED_MAX: usize = 16_384;
 /// The maximum number of API tokens of a tenant, and of the cluster's own principals.
 pub const TOKENS_TENANT_MAX: usize = 500;
 /// The maximum number of grants on a tenant and its resources, and on the cluster itself.
@@ -189,6 +197,8 @@ pub const HOME_OFFERS_MAX: usize = 1_000;
 /// The number of deletion records kept per tenant. A region that missed an older deletion keeps the topic as an
 /// orphan.
 pub const HOME_DELETIONS_MAX: usize = 1_024;
+/// The maximum number of global limits in one call between regions, and in one control command.
+pub const GLOBAL_LIMITS_BATCH_MAX: usize = 500;
 /// The maximum size of a tenant's replicated metadata, which must fit into one control command.
 pub const HOME_TOLD_BYTES_MAX: usize = 3 * 1024 * 1024;
 

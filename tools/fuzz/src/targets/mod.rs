@@ -14,6 +14,7 @@ mod membership;
 mod partition;
 mod peer;
 mod request;
+mod token;
 
 /// What became of an input that did no harm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +52,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "membership", inputs: 100_000, seeds: membership::seeds, check: membership::check },
     Target { name: "geo", inputs: 150_000, seeds: geo::seeds, check: geo::check },
     Target { name: "config", inputs: 400_000, seeds: config::seeds, check: config::check },
+    Target { name: "token", inputs: 50_000, seeds: token::seeds, check: token::check },
 ];
 
 /// The target of this name.

@@ -41,6 +41,7 @@ const ALLOWED: &[Permission] = &[
     ("meridian-geo-protocol", &["meridian-model"]),
     ("meridian-geo-link", &["meridian-model", "meridian-geo-protocol", "meridian-api"]),
     ("meridian-config", &["meridian-model", "meridian-api"]),
+    ("meridian-identity", &["meridian-config", "meridian-model"]),
     ("meridian-net", &["meridian-config", "meridian-model", "meridian-proto", "meridian-raft"]),
     (
         "meridian-cluster",
@@ -59,6 +60,18 @@ const ALLOWED: &[Permission] = &[
         ],
     ),
     (
+        "meridian-access",
+        &[
+            "meridian-cluster",
+            "meridian-config",
+            "meridian-control",
+            "meridian-identity",
+            "meridian-model",
+            "meridian-net",
+            "meridian-proto",
+        ],
+    ),
+    (
         "meridian-publish",
         &[
             "meridian-api",
@@ -68,6 +81,7 @@ const ALLOWED: &[Permission] = &[
             "meridian-model",
             "meridian-net",
             "meridian-proto",
+            "meridian-quota",
             "meridian-raft",
             "meridian-replica",
         ],
@@ -85,6 +99,7 @@ const ALLOWED: &[Permission] = &[
             "meridian-model",
             "meridian-net",
             "meridian-proto",
+            "meridian-quota",
             "meridian-raft",
             "meridian-replica",
         ],
@@ -97,6 +112,7 @@ const ALLOWED: &[Permission] = &[
     (
         "meridian-consume",
         &[
+            "meridian-access",
             "meridian-api",
             "meridian-cluster",
             "meridian-consume-core",
@@ -110,6 +126,7 @@ const ALLOWED: &[Permission] = &[
             "meridian-net",
             "meridian-proto",
             "meridian-publish",
+            "meridian-quota",
             "meridian-raft",
             "meridian-replica",
         ],
@@ -213,6 +230,7 @@ const ALLOWED: &[Permission] = &[
             "meridian-storage",
             "meridian-raft",
             "meridian-config",
+            "meridian-identity",
         ],
     ),
     ("xtask", &[]),
