@@ -8,13 +8,13 @@ use std::process::ExitCode;
 
 use clap::Args;
 use meridian_model::NodeId;
-use meridian_net::tls::node_name;
+use meridian_net::tls::{is_node_name, node_name};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, DnsName};
 
 use crate::output::outln;
 
@@ -33,7 +33,8 @@ pub(crate) struct CertificatesArgs {
     /// Host names and IP addresses that clients use to reach the nodes, repeated or comma-separated
     #[arg(long, value_name = "HOST", value_delimiter = ',', default_value = "localhost,127.0.0.1")]
     host: Vec<String>,
-    /// Names of clients to generate certificates for, repeated or comma-separated
+    /// Names of clients to generate certificates for, repeated or comma-separated. A name that is a valid DNS name
+    /// identifies the principal cert:NAME
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     client: Vec<String>,
     /// Validity period in days
@@ -56,6 +57,8 @@ enum CertificatesError {
          which no node or client trusts yet"
     )]
     IncompleteCa { there: String, missing: String },
+    #[error("--client {0} would overwrite the files of the CA or of a node: choose another name")]
+    ReservedClient(String),
 }
 
 /// Generates the files and returns the exit code.
@@ -70,6 +73,10 @@ pub(crate) fn run(args: &CertificatesArgs) -> ExitCode {
 }
 
 fn make(args: &CertificatesArgs) -> Result<(), CertificatesError> {
+    let is_node = |name: &str| name.strip_prefix("node-").is_some_and(|id| id.parse::<u64>().is_ok());
+    if let Some(client) = args.client.iter().find(|name| name.as_str() == "ca" || is_node(name)) {
+        return Err(CertificatesError::ReservedClient(client.clone()));
+    }
     let folder = args.folder.as_path();
     std::fs::create_dir_all(folder)
         .map_err(|error| CertificatesError::File(folder.display().to_string(), error))?;
@@ -81,7 +88,16 @@ fn make(args: &CertificatesArgs) -> Result<(), CertificatesError> {
         sign(args, &ca, &format!("node-{node}"), names, &usages)?;
     }
     for client in &args.client {
-        sign(args, &ca, client, Vec::new(), &[ExtendedKeyUsagePurpose::ClientAuth])?;
+        // A client that carried a node's name would be admitted to the Raft listener.
+        let is_usable = DnsName::try_from(client.as_str()).is_ok() && !is_node_name(client);
+        if !is_usable {
+            eprintln!(
+                "meridian: the certificate of {client:?} identifies no principal: the name must be a DNS name that \
+                 does not end in .meridian"
+            );
+        }
+        let names = if is_usable { vec![client.clone()] } else { Vec::new() };
+        sign(args, &ca, client, names, &[ExtendedKeyUsagePurpose::ClientAuth])?;
     }
     outln!(
         "{} now contains ca.pem and certificates for {} nodes and {} clients.",
@@ -171,4 +187,41 @@ fn write(path: &Path, text: &str, secret: bool) -> Result<(), CertificatesError>
     let written = opened.and_then(|mut file| file.write_all(text.as_bytes()));
     let done = written.and_then(|()| std::fs::rename(&temporary, path));
     done.map_err(|error| CertificatesError::File(path.display().to_string(), error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Generates a client's certificate, and returns its DNS names.
+    fn names_of(client: &str) -> Result<Vec<String>, CertificatesError> {
+        let directory = tempfile::tempdir().expect("a directory");
+        let args = CertificatesArgs {
+            folder: directory.path().into(),
+            cluster: "blue".into(),
+            nodes: 1,
+            host: vec!["localhost".into()],
+            client: vec![client.into()],
+            days: 1,
+        };
+        make(&args)?;
+        let der = CertificateDer::from_pem_file(directory.path().join(format!("{client}.pem"))).expect("PEM");
+        let parsed = webpki::EndEntityCert::try_from(&der).expect("a certificate");
+        Ok(parsed.valid_dns_names().map(str::to_string).collect())
+    }
+
+    #[test]
+    fn client_certificate_carries_its_name_but_never_a_nodes() {
+        assert_eq!(names_of("billing.example").expect("generated"), ["billing.example"]);
+        for unusable in ["node-1.blue.meridian", "NODE-1.BLUE.MERIDIAN.", "Alice Smith"] {
+            assert!(names_of(unusable).expect("generated").is_empty(), "{unusable}");
+        }
+    }
+
+    #[test]
+    fn client_cannot_replace_the_files_of_the_ca_or_a_node() {
+        for reserved in ["ca", "node-1"] {
+            assert!(matches!(names_of(reserved), Err(CertificatesError::ReservedClient(_))), "{reserved}");
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! `meridian dev`: a local development cluster in one process, without configuration.
 
+mod auth;
 mod regions;
 
 use std::path::PathBuf;
@@ -33,6 +34,9 @@ pub(crate) struct DevArgs {
     /// further regions add 100 and 200
     #[arg(long, default_value_t = 7171)]
     port: u16,
+    /// Require authentication, and print the token of a cluster administrator
+    #[arg(long)]
+    auth: bool,
     /// Log level: error, warn, info or debug
     #[arg(long, default_value = "warn")]
     log: String,
@@ -89,7 +93,7 @@ impl DevArgs {
                 nodes: (1..=self.nodes).map(seed_node).collect(),
                 initial_feature_level: None,
             },
-            geo: linked.then(|| GeoConfig { region: regions::name(region) }),
+            geo: linked.then(|| GeoConfig::new(regions::name(region))),
             listen: ListenConfig {
                 client: self.address(region, node, ListenerKind::Client),
                 raft: self.address(region, node, ListenerKind::Raft),
@@ -98,6 +102,7 @@ impl DevArgs {
                 ..ListenConfig::default()
             },
             tls: None,
+            auth: self.auth_config(),
             raft: RaftConfig::default(),
             membership: Default::default(),
             storage: StorageConfig { memtable_bytes: 64 * 1024 * 1024, ..StorageConfig::default() },
@@ -127,6 +132,8 @@ pub(crate) async fn run(args: DevArgs, cleanup: &mut Cleanup) -> ExitCode {
 async fn run_cluster(args: &DevArgs, opened: &mut Vec<Opened>) -> Result<(), ServeError> {
     let stop_signal = serve::stop_signal().map_err(ServeError::Signals)?;
     let budget = Budget::claim(&args.config(0, 1), usize::from(args.regions) * args.nodes as usize)?;
+    let token = args.bootstrap_token()?;
+    let token = token.as_deref();
     let mut nodes = Vec::new();
     for region in 0..args.regions {
         for id in 1..=args.nodes {
@@ -134,10 +141,10 @@ async fn run_cluster(args: &DevArgs, opened: &mut Vec<Opened>) -> Result<(), Ser
         }
     }
     match args.regions {
-        1 => args.print_banner(),
+        1 => args.print_banner(token),
         _ => {
-            args.link().await.map_err(ServeError::Linking)?;
-            args.print_regions_banner();
+            args.link(token).await.map_err(ServeError::Linking)?;
+            args.print_regions_banner(token);
         }
     }
     outln!("Stop it with Ctrl-C; the data is kept.");
@@ -160,14 +167,14 @@ async fn run_cluster(args: &DevArgs, opened: &mut Vec<Opened>) -> Result<(), Ser
 
 impl DevArgs {
     /// Prints the addresses and example commands for a single region.
-    fn print_banner(&self) {
+    fn print_banner(&self, token: Option<&str>) {
         let first = self.address(0, 1, ListenerKind::Client);
         outln!("A cluster of {} is running; its data is in {}.", count(self.nodes), self.data.display());
         outln!();
         outln!("  clients      {first}");
         outln!("  metrics      http://{}/metrics", self.address(0, 1, ListenerKind::Metrics));
         outln!();
-        outln!("Try in another terminal:");
+        self.print_introduction("Try in another terminal:", token);
         let server = if self.port == 7171 { String::new() } else { format!(" --server {first}") };
         outln!("  meridian{server} topic create hello");
         outln!("  echo 'hello, world' | meridian{server} publish hello");

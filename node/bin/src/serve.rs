@@ -46,6 +46,8 @@ pub(crate) enum ServeError {
     Signals(std::io::Error),
     #[error("cannot link the regions: {0}")]
     Linking(meridian_sdk::Error),
+    #[error("cannot read or create the bootstrap token file {path}: {error}")]
+    BootstrapToken { path: String, error: std::io::Error },
     #[error("cannot write the ready file {path}: {error}")]
     Ready { path: String, error: std::io::Error },
 }
@@ -106,6 +108,9 @@ pub(crate) async fn run(path: &Path, cleanup: &mut Cleanup) -> ExitCode {
         }
     };
     logs::install(&config.log);
+    for warning in config.exposure_warnings() {
+        tracing::warn!("{warning}");
+    }
     let format = config.log.format;
     let ended = serve(config, &mut cleanup.opened).await;
     cleanup.note(ended, format)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian_sdk::admin::{LinkToken, NewLink};
-use meridian_sdk::{Client, ClientConfig, Error, Region};
+use meridian_sdk::{AuthToken, Client, ClientConfig, Error, Region};
 
 use super::{DevArgs, ListenerKind, count};
 use crate::output::outln;
@@ -21,16 +21,20 @@ pub(super) fn name(region: u16) -> Region {
 }
 
 impl DevArgs {
-    fn client(&self, region: u16) -> Result<Client, Error> {
+    fn client(&self, region: u16, bootstrap: Option<&str>) -> Result<Client, Error> {
         let addresses = (1..=self.nodes).map(|node| self.address(region, node, ListenerKind::Client));
-        Client::new(ClientConfig::new(addresses))
+        let config = ClientConfig::new(addresses);
+        match bootstrap {
+            Some(token) => Client::new_with_token(config, AuthToken::new(token)),
+            None => Client::new(config),
+        }
     }
 
     /// Adds the links that do not exist from an earlier run, and sets the regions of the default namespace.
-    pub(super) async fn link(&self) -> Result<(), Error> {
+    pub(super) async fn link(&self, bootstrap: Option<&str>) -> Result<(), Error> {
         let all: Vec<Region> = (0..self.regions).map(name).collect();
         for from in 0..self.regions {
-            let client = self.client(from)?;
+            let client = self.client(from, bootstrap)?;
             let admin = client.admin();
             while admin.list_links().await?.here.is_none() {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -49,11 +53,12 @@ impl DevArgs {
             }
         }
         // Set it in the first region only; the setting replicates to the others.
-        self.client(0)?.admin().set_namespace_regions("default", "default", &all, None, None).await.map(drop)
+        let first = self.client(0, bootstrap)?;
+        first.admin().set_namespace_regions("default", "default", &all, None, None).await.map(drop)
     }
 
     /// Prints the addresses and example commands for several regions.
-    pub(super) fn print_regions_banner(&self) {
+    pub(super) fn print_regions_banner(&self, token: Option<&str>) {
         let (regions, nodes) = (self.regions, count(self.nodes));
         outln!("{regions} regions of {nodes} each are running; their data is in {}.", self.data.display());
         outln!();
@@ -61,7 +66,8 @@ impl DevArgs {
             outln!("  {}           {}", name(region), self.address(region, 1, ListenerKind::Client));
         }
         outln!();
-        outln!("Try in another terminal (topics created in the first region appear in all regions):");
+        let heading = "Try in another terminal (topics created in the first region appear in all regions):";
+        self.print_introduction(heading, token);
         let (here, there) =
             (self.address(0, 1, ListenerKind::Client), self.address(1, 1, ListenerKind::Client));
         outln!("  meridian --server {here} topic create hello");

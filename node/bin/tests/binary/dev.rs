@@ -1,8 +1,10 @@
 //! `meridian dev` and the client commands of the quick start.
 
+use std::os::unix::fs::PermissionsExt;
+
 use serde_json::Value;
 
-use crate::process::{Server, free_ports, run, run_with, stdout_of};
+use crate::process::{Server, free_ports, playground_ports, run, run_with, stdout_of};
 
 fn dev(nodes: &str, port: &str, folder: &str) -> Server {
     let server = Server::start(&["dev", "--nodes", nodes, "--port", port, "--data", folder]);
@@ -56,6 +58,40 @@ fn dev_with_one_node_keeps_messages_across_restarts() {
 #[test]
 fn dev_with_three_nodes_keeps_messages_across_restarts() {
     first_steps("3");
+}
+
+#[test]
+fn dev_with_auth_admits_only_the_printed_token_in_every_region() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (data, port) = (directory.path().join("data"), playground_ports());
+    let (data_text, port_text) = (data.display().to_string(), port.to_string());
+    let start = || {
+        let server =
+            Server::start(&["dev", "--auth", "--regions", "2", "--port", &port_text, "--data", &data_text]);
+        let line = server.says("export MERIDIAN_TOKEN=");
+        server.says("Stop it with Ctrl-C");
+        (server, line.split_once('=').expect("a token").1.to_string())
+    };
+    let (server, token) = start();
+    let file = data.join("bootstrap.token");
+    assert_eq!(std::fs::read_to_string(&file).expect("the token file").trim(), token);
+    assert_eq!(std::fs::metadata(&file).expect("the token file").permissions().mode() & 0o777, 0o600);
+    let wrong = meridian_model::access::token_from([0; 32]);
+    for address in [port, port + 100].map(|port| format!("127.0.0.1:{port}")) {
+        let list =
+            |options: &[&str]| run(&[&["--server", address.as_str(), "topic", "list"], options].concat());
+        stdout_of(&list(&["--auth-token", &token]));
+        for refused in [list(&[]), list(&["--auth-token", &wrong])] {
+            let stderr = String::from_utf8_lossy(&refused.stderr);
+            assert!(!refused.status.success() && stderr.contains("token"), "{refused:?}");
+            assert!(!stderr.contains(&wrong), "{stderr}");
+        }
+    }
+    assert_eq!(server.stop(), Some(0));
+
+    let (server, again) = start();
+    assert_eq!(again, token, "the token is kept");
+    assert_eq!(server.stop(), Some(0));
 }
 
 #[test]

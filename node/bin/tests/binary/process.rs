@@ -16,6 +16,7 @@ fn meridian() -> Command {
     for name in ["MERIDIAN_SERVER", "MERIDIAN_TLS_CA", "MERIDIAN_TLS_CERTIFICATE", "MERIDIAN_TLS_KEY"] {
         command.env_remove(name);
     }
+    command.env_remove("MERIDIAN_TOKEN");
     command
 }
 
