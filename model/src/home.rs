@@ -4,6 +4,8 @@ use std::cmp::Ordering;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::{ApiToken, Grant};
+use crate::quota::{Quota, QuotaKey};
 use crate::topology::{BacklogPolicy, DeliveryPolicy, Retention};
 use crate::{GroupId, Region, RegionSet, TopicId, UnixMs};
 
@@ -132,6 +134,17 @@ pub struct TenantHistory {
     pub revisions: Vec<NamespaceRevision>,
     /// The latest deletions, oldest first.
     pub deletions: Vec<Deletion>,
+}
+
+/// All of a tenant's tokens, grants and quotas, which a link at feature level 2 adds to a [`TenantTold`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TenantAccess {
+    /// The tokens of the tenant's principals.
+    pub tokens: Vec<ApiToken>,
+    /// The grants on the tenant and its resources.
+    pub grants: Vec<Grant>,
+    /// The quotas of the tenant and its resources.
+    pub quotas: Vec<(QuotaKey, Quota)>,
 }
 
 /// The replicated metadata of a topic. Each region chooses the replication factor for itself.

@@ -4,7 +4,8 @@ use meridian_geo_protocol::RouteEpoch;
 use meridian_geo_protocol::link::Heartbeat;
 use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{
-    NamespaceRevision, TenantAsk, TenantDigest, TenantHistory, TenantOffer, TenantTold, TopicClaim,
+    NamespaceRevision, TenantAccess, TenantAsk, TenantDigest, TenantHistory, TenantOffer, TenantTold,
+    TopicClaim,
 };
 use meridian_model::{ClusterId, Head, LogId, Offset, Region};
 
@@ -78,8 +79,9 @@ pub struct LogHeartbeat {
 pub enum MetadataMessage {
     /// A digest of each tenant's metadata.
     Digests(Vec<TenantDigest>),
-    /// One tenant's full metadata, sent on request. The history is absent on a link at feature level 1.
-    Tenant(Box<TenantTold>, Option<Box<TenantHistory>>),
+    /// One tenant's full metadata, sent on request. The history, and the tokens, grants and quotas, are absent on a
+    /// link at feature level 1.
+    Tenant(Box<TenantTold>, Option<Box<TenantHistory>>, Option<Box<TenantAccess>>),
     /// Metadata that the tenant's home region lacks. There are no revisions on a link at feature level 1.
     Offer(Box<TenantOffer>, Vec<NamespaceRevision>),
 }

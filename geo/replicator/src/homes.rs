@@ -10,7 +10,8 @@ use meridian_geo_link::{MetadataMessage, MetadataSource};
 use meridian_model::Region;
 use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{
-    HomeVersion, NamespaceRevision, TenantAsk, TenantDigest, TenantHistory, TenantOffer, TenantTold,
+    HomeVersion, NamespaceRevision, TenantAccess, TenantAsk, TenantDigest, TenantHistory, TenantOffer,
+    TenantTold,
 };
 use meridian_model::limits::HOME_TOLD_BYTES_MAX;
 use parking_lot::Mutex;
@@ -47,15 +48,20 @@ impl MetadataSource for Homes {
         if let Some(newer) = &ask.newer {
             self.advance_past(&ask.tenant, newer);
         }
-        let answer = self.control.with_state(|machine| machine.tell(to, ask, level)).flatten()?;
+        let look = |machine: &ControlMachine| {
+            let (told, history) = machine.tell(to, ask, level)?;
+            let access = machine.access_for(&told, level);
+            Some((told, history, access))
+        };
+        let answer = self.control.with_state(look).flatten()?;
         let bytes = postcard::to_stdvec(&answer).map_or(usize::MAX, |bytes| bytes.len());
-        let (told, history) = answer;
+        let (told, history, access) = answer;
         if bytes > HOME_TOLD_BYTES_MAX {
             let tenant = &told.tenant;
             tracing::error!(%tenant, bytes, "the tenant's metadata is too large to replicate; split the tenant");
             return None;
         }
-        Some(MetadataMessage::Tenant(Box::new(told), history.map(Box::new)))
+        Some(MetadataMessage::Tenant(Box::new(told), history.map(Box::new), access.map(Box::new)))
     }
 }
 
@@ -80,8 +86,8 @@ impl Homes {
                     .with_state(|machine| machine.asks(from, &digests, level))
                     .unwrap_or_default();
             }
-            MetadataMessage::Tenant(told, history) => {
-                self.follow(from, *told, history.map(|history| *history)).await
+            MetadataMessage::Tenant(told, history, access) => {
+                self.follow(from, *told, history.map(|history| *history), access.map(|access| *access)).await
             }
             MetadataMessage::Offer(offer, revisions) => self.take(from, offer, revisions).await,
         }
@@ -123,7 +129,13 @@ impl Homes {
         });
     }
 
-    async fn follow(&self, from: &Region, told: TenantTold, history: Option<TenantHistory>) {
+    async fn follow(
+        &self,
+        from: &Region,
+        told: TenantTold,
+        history: Option<TenantHistory>,
+        access: Option<TenantAccess>,
+    ) {
         let Some(replica_count) = self.replica_count() else { return };
         // Without a history the command depends on which topics are here, so this replica must not lag.
         if history.is_none() && self.control.linearizable(CONTROL_TIMEOUT).await.is_err() {
@@ -131,7 +143,8 @@ impl Homes {
         }
         let tenant = told.tenant.clone();
         let seen_behind = self.seen_behind.lock().contains(&tenant);
-        let (received, seed) = (ReceivedMetadata { from: from.clone(), told, history, seen_behind }, seed());
+        let received = ReceivedMetadata { from: from.clone(), told, history, access, seen_behind };
+        let seed = seed();
         let Some(change) =
             self.control.with_state(|machine| machine.follow_command(received, replica_count, seed))
         else {

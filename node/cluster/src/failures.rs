@@ -127,5 +127,6 @@ fn of_control_refusal(refusal: &ControlRefusal) -> Failure {
         ControlRefusal::OtherHome { tenant, home } => {
             Failure::new(ErrorReason::OtherHome, message).with("home", home).with("tenant", tenant)
         }
+        ControlRefusal::Quota { key, limit } => Failure::quota_exceeded(key, *limit),
     }
 }

@@ -524,6 +524,62 @@ pub struct TenantTold {
     /// Sent from feature level 2.
     #[prost(message, optional, tag = "8")]
     pub history: ::core::option::Option<TenantHistory>,
+    /// Sent from feature level 2, by the home and by regions that have received it from there. If it is absent, the
+    /// receiving region keeps what it has.
+    #[prost(message, optional, tag = "9")]
+    pub access: ::core::option::Option<TenantAccess>,
+}
+/// All of a tenant's tokens, grants and quotas. Principals, resources, actions and quotas are written as in the CLI.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TenantAccess {
+    #[prost(message, repeated, tag = "1")]
+    pub tokens: ::prost::alloc::vec::Vec<TenantToken>,
+    #[prost(message, repeated, tag = "2")]
+    pub grants: ::prost::alloc::vec::Vec<TenantGrant>,
+    #[prost(message, repeated, tag = "3")]
+    pub quotas: ::prost::alloc::vec::Vec<TenantQuota>,
+}
+/// An API token of one of the tenant's principals, without its secret.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TenantToken {
+    /// The BLAKE3 hash of the secret, 32 bytes.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub digest: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub principal: ::prost::alloc::string::String,
+    /// In milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "3")]
+    pub created_at_ms: u64,
+    /// In milliseconds since the Unix epoch. Absent if the token does not expire.
+    #[prost(uint64, optional, tag = "4")]
+    pub expires_at_ms: ::core::option::Option<u64>,
+}
+/// A grant on the tenant or on one of its resources.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TenantGrant {
+    #[prost(string, tag = "1")]
+    pub principal: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub resource: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub action: ::prost::alloc::string::String,
+}
+/// A quota of the tenant or of one of its resources.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TenantQuota {
+    #[prost(string, tag = "1")]
+    pub resource: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub quota: ::prost::alloc::string::String,
+    /// The limit, inclusive.
+    #[prost(uint64, tag = "3")]
+    pub limit: u64,
+    /// True if the limit applies to all regions together, and false if it applies in each.
+    #[prost(bool, tag = "4")]
+    pub global: bool,
+    /// True if it was the default when the tenant was created, and false if an administrator set it.
+    #[prost(bool, tag = "5")]
+    pub from_default: bool,
 }
 /// Offers the home namespaces and topics that the sender has and the home does not list.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1379,6 +1435,371 @@ pub mod audit_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "meridian.geo.v1.AuditService";
     impl<T> tonic::server::NamedService for AuditServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Identifies a global limit.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SharedLimit {
+    /// TENANT\[/NAMESPACE[/TOPIC]\].
+    #[prost(string, tag = "1")]
+    pub resource: ::prost::alloc::string::String,
+    /// The name of the quota, such as `publish-bytes`.
+    #[prost(string, tag = "2")]
+    pub quota: ::prost::alloc::string::String,
+    /// The epoch of the home that divides it.
+    #[prost(uint64, tag = "3")]
+    pub home_epoch: u64,
+}
+/// A region's use of one limit. Shares are in millionths of the limit.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShareReport {
+    #[prost(message, optional, tag = "1")]
+    pub limit: ::core::option::Option<SharedLimit>,
+    /// The serial of the last lease that the region has stored, or 0.
+    #[prost(uint64, tag = "2")]
+    pub serial: u64,
+    /// The most that its nodes may still be using.
+    #[prost(uint32, tag = "3")]
+    pub in_use: u32,
+    /// What it would use without a limit.
+    #[prost(uint32, tag = "4")]
+    pub demand: u32,
+}
+/// What a region may use of one limit. A region raises its share only for a serial above the one that it has stored.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShareLease {
+    #[prost(message, optional, tag = "1")]
+    pub limit: ::core::option::Option<SharedLimit>,
+    #[prost(uint64, tag = "2")]
+    pub serial: u64,
+    /// In millionths of the limit.
+    #[prost(uint32, tag = "3")]
+    pub share: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeaseSharesRequest {
+    /// Identifies and authenticates the calling region, as on a link stream.
+    #[prost(message, optional, tag = "1")]
+    pub hello: ::core::option::Option<Hello>,
+    /// The reporting region: the caller, or one whose route to the home leads through the caller.
+    #[prost(string, tag = "2")]
+    pub region: ::prost::alloc::string::String,
+    /// The home region of the limits' tenants.
+    #[prost(string, tag = "3")]
+    pub home: ::prost::alloc::string::String,
+    /// At most 500. A request without reports only authenticates the connection.
+    #[prost(message, repeated, tag = "4")]
+    pub reports: ::prost::alloc::vec::Vec<ShareReport>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeaseSharesResponse {
+    /// A limit that the home has not decided yet has no lease.
+    #[prost(message, repeated, tag = "1")]
+    pub leases: ::prost::alloc::vec::Vec<ShareLease>,
+}
+/// Generated client implementations.
+pub mod share_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Lets a tenant's regions lease shares of its global limits from its home region. Needs feature level 2 in both
+    /// clusters. Not for clients.
+    #[derive(Debug, Clone)]
+    pub struct ShareServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ShareServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ShareServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ShareServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ShareServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Reports a region's use of global limits and returns its leases. A relay passes the call on towards the home.
+        pub async fn lease_shares(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LeaseSharesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LeaseSharesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/meridian.geo.v1.ShareService/LeaseShares",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("meridian.geo.v1.ShareService", "LeaseShares"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod share_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ShareServiceServer.
+    #[async_trait]
+    pub trait ShareService: std::marker::Send + std::marker::Sync + 'static {
+        /// Reports a region's use of global limits and returns its leases. A relay passes the call on towards the home.
+        async fn lease_shares(
+            &self,
+            request: tonic::Request<super::LeaseSharesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LeaseSharesResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Lets a tenant's regions lease shares of its global limits from its home region. Needs feature level 2 in both
+    /// clusters. Not for clients.
+    #[derive(Debug)]
+    pub struct ShareServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ShareServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ShareServiceServer<T>
+    where
+        T: ShareService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/meridian.geo.v1.ShareService/LeaseShares" => {
+                    #[allow(non_camel_case_types)]
+                    struct LeaseSharesSvc<T: ShareService>(pub Arc<T>);
+                    impl<
+                        T: ShareService,
+                    > tonic::server::UnaryService<super::LeaseSharesRequest>
+                    for LeaseSharesSvc<T> {
+                        type Response = super::LeaseSharesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LeaseSharesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ShareService>::lease_shares(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LeaseSharesSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ShareServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "meridian.geo.v1.ShareService";
+    impl<T> tonic::server::NamedService for ShareServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

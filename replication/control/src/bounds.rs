@@ -19,6 +19,9 @@ pub(crate) struct Bounds {
     pub(crate) deletions_max: usize,
     pub(crate) links_max: usize,
     pub(crate) epoch_max: u32,
+    pub(crate) tokens_tenant_max: usize,
+    pub(crate) grants_tenant_max: usize,
+    pub(crate) quotas_tenant_max: usize,
 }
 
 impl Default for Bounds {
@@ -38,6 +41,9 @@ impl Default for Bounds {
             deletions_max: limits::HOME_DELETIONS_MAX,
             links_max: limits::LINKS_MAX,
             epoch_max: u32::MAX,
+            tokens_tenant_max: limits::TOKENS_TENANT_MAX,
+            grants_tenant_max: limits::GRANTS_TENANT_MAX,
+            quotas_tenant_max: limits::QUOTAS_TENANT_MAX,
         }
     }
 }

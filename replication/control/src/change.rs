@@ -3,9 +3,13 @@
 use bytes::Bytes;
 use meridian_geo_protocol::{Leg, RouteEpoch};
 use meridian_machine::{Command, CommandError, ControlEntry};
+use meridian_model::access::{Grant, Principal, Resource, TokenDigest};
 use meridian_model::feature::FeatureLevel;
-use meridian_model::home::{HomeVersion, NamespaceRevision, TenantHistory, TenantOffer, TenantTold};
+use meridian_model::home::{
+    HomeVersion, NamespaceRevision, TenantAccess, TenantHistory, TenantOffer, TenantTold,
+};
 use meridian_model::link::Link;
+use meridian_model::quota::{QuotaKind, QuotaScope};
 use meridian_model::subscription::Birth;
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, NodeRecord, Retention};
 use meridian_model::{
@@ -13,6 +17,7 @@ use meridian_model::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::RegionShare;
 use super::home::HomeAction;
 use super::node_state::NodeState;
 use super::subscription::{BeginAt, SubscriptionSettings};
@@ -412,6 +417,67 @@ pub enum ControlChange {
         /// The version that the other region knows. Refused unless it is newer than the one here.
         past: HomeVersion,
     },
+    /// Store an API token. Repeating a digest changes nothing.
+    CreateToken {
+        /// Whom the token identifies: a token principal.
+        principal: Principal,
+        /// The hash of the secret.
+        digest: TokenDigest,
+        /// How long it is valid, in milliseconds. `None`: it does not expire.
+        lifetime_ms: Option<u64>,
+    },
+    /// Remove an API token.
+    RevokeToken {
+        /// Whom the token identifies. The token of another principal is not found.
+        principal: Principal,
+        /// The hash of the secret.
+        digest: TokenDigest,
+        /// The idempotency key, or empty for none.
+        request_id: String,
+    },
+    /// Add a grant. Adding one that exists changes nothing.
+    AddGrant {
+        /// The grant.
+        grant: Grant,
+        /// The idempotency key, or empty for none.
+        request_id: String,
+    },
+    /// Remove a grant.
+    RemoveGrant {
+        /// The grant.
+        grant: Grant,
+        /// The idempotency key, or empty for none.
+        request_id: String,
+    },
+    /// Set and remove quotas of one resource, atomically.
+    SetQuotas {
+        /// A tenant, namespace or topic, or the cluster for the defaults of new tenants.
+        resource: Resource,
+        /// The new limit and scope of each kind. `None` removes the quota.
+        changes: Vec<(QuotaKind, Option<(u64, QuotaScope)>)>,
+        /// The idempotency key, or empty for none.
+        request_id: String,
+    },
+    /// As `FollowWithHistory`, and replace the tenant's tokens, grants and quotas with those of its home.
+    FollowWithAccess {
+        /// The region that sent it.
+        from: Region,
+        /// The tenant's shared state.
+        told: Box<TenantTold>,
+        /// Its topic ids and deletion records.
+        history: Box<TenantHistory>,
+        /// Its tokens, grants and quotas.
+        access: Box<TenantAccess>,
+        /// The replication factor of new partitions.
+        replica_count: u32,
+        /// Randomness for the log ids, drawn by the proposer.
+        seed: u128,
+    },
+    /// Store this region's shares of global limits and, at a home, its loans. Refused if they exceed a limit.
+    StoreShares {
+        /// The new states. One whose term or revision is not the present one is ignored.
+        shares: Vec<RegionShare>,
+    },
 }
 
 impl ControlChange {
@@ -458,12 +524,19 @@ impl ControlChange {
             ControlChange::FollowWithHistory { .. } => 37,
             ControlChange::TakeOfferWithRevisions { .. } => 38,
             ControlChange::AdvanceHomeVersion { .. } => 39,
+            ControlChange::CreateToken { .. } => 40,
+            ControlChange::RevokeToken { .. } => 41,
+            ControlChange::AddGrant { .. } => 42,
+            ControlChange::RemoveGrant { .. } => 43,
+            ControlChange::SetQuotas { .. } => 44,
+            ControlChange::FollowWithAccess { .. } => 45,
+            ControlChange::StoreShares { .. } => 46,
         }
     }
 }
 
 /// The newest kind that this build knows.
-pub(crate) const KIND_LAST: u8 = 39;
+pub(crate) const KIND_LAST: u8 = 46;
 
 impl From<ControlCommand> for Command {
     fn from(command: ControlCommand) -> Self {

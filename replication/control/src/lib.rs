@@ -7,6 +7,7 @@
 #[macro_use]
 mod planted;
 
+mod access;
 pub mod balance;
 mod bounds;
 mod change;
@@ -38,12 +39,13 @@ mod tests;
 mod topic;
 mod wording;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use meridian_geo_protocol::route::RouteError;
 pub use meridian_geo_protocol::{Leg, OmitsHop, RouteEpoch, Routes};
 use meridian_machine::{Effect, EntryId};
 use meridian_model::link::{Link, NamespaceRegions};
+use meridian_model::quota::QuotaKey;
 use meridian_model::subscription::Birth;
 use meridian_model::topology::{DeliveryPolicy, NamespacePolicy, NodeRecord, Replica, Topic};
 use meridian_model::{
@@ -51,6 +53,8 @@ use meridian_model::{
 };
 use serde::{Deserialize, Serialize};
 
+use self::access::{Access, Counts};
+pub use self::access::{HomeTerm, Loan, RegionShare};
 pub(crate) use self::bounds::Bounds;
 pub use self::change::{ControlChange, ControlCommand};
 pub use self::core::Cluster;
@@ -166,6 +170,12 @@ pub struct ControlMachine {
     shared: BTreeMap<(TopicName, String), Birth>,
     /// Deleted replicated subscriptions, with the control index of the deletion.
     ended: BTreeMap<Birth, u64>,
+    access: Access,
+    /// The tenants whose tokens, grants and quotas came from their home region.
+    copied_access: BTreeSet<String>,
+    counts: Counts,
+    /// This region's shares of global limits.
+    region_shares: BTreeMap<QuotaKey, RegionShare>,
 }
 
 impl Default for ControlMachine {
@@ -209,6 +219,10 @@ impl ControlMachine {
             lost: BTreeMap::new(),
             shared: BTreeMap::new(),
             ended: BTreeMap::new(),
+            access: Access::default(),
+            copied_access: BTreeSet::new(),
+            counts: Counts::default(),
+            region_shares: BTreeMap::new(),
         }
     }
 
@@ -226,16 +240,16 @@ impl ControlMachine {
                 reply.unwrap_or_else(|refusal| ControlReply { index: at.index, result: Err(refusal) })
             }
             None => {
-                let result = self.change_at_home(&command.change, effects);
+                let result = self.change_with_shares(&command.change, effects);
                 let reply = ControlReply { index: at.index, result };
                 let number = self.core.next_request;
                 // `NotFormed` asks for a retry. If it were remembered, that retry could never succeed.
                 let is_retryable =
                     reply.result == Err(ControlRefusal::NotFormed) && !planted!(RemembersNotFormed);
                 let requests_max = self.bounds.requests_max - usize::from(planted!(ForgetsRequestEarly));
-                if !is_retryable
-                    && self.requests.remember(number, &command.change, &reply, requests_max, effects)
-                {
+                if !is_retryable && self.requests.remember(number, &command.change, &reply, effects) {
+                    let by_tenant = self.uses_tenancy();
+                    self.requests.evict(requests_max, by_tenant, effects);
                     self.core.next_request += 1;
                 }
                 reply
@@ -273,11 +287,14 @@ impl ControlMachine {
         if self.core.cluster.is_none() {
             return Err(ControlRefusal::NotFormed);
         }
+        self.check_counts(change)?;
         match change {
             ControlChange::Form { .. } | ControlChange::FormAtLevel { .. } => Err(ControlRefusal::NotFormed),
             ControlChange::RaiseFeatureLevel { level, checked } => self.raise_feature_level(*level, checked),
             ControlChange::RegisterNode { record } => self.register_node(record, effects),
-            ControlChange::CreateTenant { name, .. } => self.create_tenant(name, effects),
+            ControlChange::CreateTenant { name, .. } => {
+                self.create_tenant(name, effects).inspect(|_| self.copy_default_quotas(name, effects))
+            }
             ControlChange::DeleteTenant { name, .. } => self.delete_tenant(name, effects),
             ControlChange::CreateNamespace { tenant, name, .. } => {
                 self.create_namespace(tenant, name, effects)
@@ -357,8 +374,21 @@ impl ControlMachine {
                 self.take_offer(from, (offer, &[]), (*replica_count, *seed), effects)
             }
             ControlChange::FollowWithHistory { from, told, history, replica_count, seed } => {
-                self.follow_with_history(from, (told, history), (*replica_count, *seed), effects)
+                self.follow_with_access(from, (told, history, None), (*replica_count, *seed), effects)
             }
+            ControlChange::FollowWithAccess { from, told, history, access, replica_count, seed } => {
+                let received = (&**told, &**history, Some(&**access));
+                self.follow_with_access(from, received, (*replica_count, *seed), effects)
+            }
+            ControlChange::CreateToken { principal, digest, lifetime_ms } => {
+                self.create_token(principal, *digest, *lifetime_ms, effects)
+            }
+            ControlChange::RevokeToken { principal, digest, .. } => {
+                self.revoke_token(principal, digest, effects)
+            }
+            ControlChange::AddGrant { grant, .. } => self.add_grant(grant, effects),
+            ControlChange::RemoveGrant { grant, .. } => self.remove_grant(grant, effects),
+            ControlChange::SetQuotas { resource, changes, .. } => self.set_quotas(resource, changes, effects),
             ControlChange::TakeOfferWithRevisions { from, offer, revisions, replica_count, seed } => {
                 self.take_offer(from, (offer, revisions), (*replica_count, *seed), effects)
             }
@@ -366,6 +396,7 @@ impl ControlMachine {
                 self.advance_home_version(tenant, past, effects)
             }
             ControlChange::SettleOrphan { topic, adopt, .. } => self.settle_orphan(topic, *adopt, effects),
+            ControlChange::StoreShares { shares } => self.store_shares(shares, effects),
             ControlChange::SetRegionLost { region, lost } => self.set_region_lost(region, *lost, effects),
             ControlChange::SetNamespaceIdling { tenant, namespace, idle_ms_max } => {
                 self.set_namespace_idle_timeout((tenant, namespace), *idle_ms_max, effects)

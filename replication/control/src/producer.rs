@@ -4,6 +4,7 @@ use meridian_machine::{Effect, Table};
 use meridian_model::{ProducerId, TopicName, name};
 use serde::{Deserialize, Serialize};
 
+use super::access::Counted;
 use super::row::{Stored, join_key};
 use super::{ControlDone, ControlMachine, ControlRefusal};
 
@@ -73,7 +74,9 @@ impl ControlMachine {
         let opened = NamedProducer { topic: topic.clone(), name: name.to_owned(), epoch };
         effects.push(opened.put());
         let producer = opened.id();
-        self.producers.insert(key, opened);
+        if self.producers.insert(key, opened).is_none() {
+            self.counts.add(topic, Counted::NamedProducers, 1);
+        }
         Ok(ControlDone::ProducerOpened { producer, epoch })
     }
 
@@ -87,6 +90,7 @@ impl ControlMachine {
             }
             effects.push(producer.delete());
             self.producers.remove(&(producer.topic, producer.name));
+            self.counts.add(topic, Counted::NamedProducers, -1);
         }
     }
 }

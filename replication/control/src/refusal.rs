@@ -2,6 +2,7 @@
 //!
 //! Refusals are stored, so read `wording.rs` before changing any text that goes into one.
 
+use meridian_model::quota::QuotaKey;
 use meridian_model::{NameError, Region};
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +74,14 @@ pub enum ControlRefusal {
         /// The home region.
         home: Region,
     },
+    /// The change would exceed a quota.
+    #[error("{key} is used up: the limit is {limit}")]
+    Quota {
+        /// The quota.
+        key: QuotaKey,
+        /// Its limit, inclusive.
+        limit: u64,
+    },
 }
 
 impl ControlRefusal {
@@ -87,6 +96,7 @@ impl ControlRefusal {
             ControlRefusal::NotEnoughNodes { .. } | ControlRefusal::LastToLead { .. } => "NOT_ENOUGH_NODES",
             ControlRefusal::NotFormed => "NOT_FORMED",
             ControlRefusal::OtherHome { .. } => "OTHER_HOME",
+            ControlRefusal::Quota { .. } => "QUOTA_EXCEEDED",
         }
     }
 

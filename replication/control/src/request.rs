@@ -1,11 +1,15 @@
 //! Remembered requests: a retry gets the first reply again, whatever has happened since.
 
-use std::collections::BTreeMap;
+mod revocations;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_machine::{Effect, Table};
 use meridian_model::limits;
 use serde::{Deserialize, Serialize};
 
+use super::access::{grant_resource, unindex};
 use super::row::Stored;
 use super::tenant::{namespace_resource, tenant_resource};
 use super::{ControlChange, ControlRefusal, ControlReply, link, policy, region, subscription};
@@ -41,6 +45,8 @@ pub(super) struct Requests {
     by_number: BTreeMap<u64, Remembered>,
     /// Maps tenant and request id to number. Derived from `by_number`.
     by_id: BTreeMap<(String, String), u64>,
+    /// The numbers of each tenant. Derived from `by_number`.
+    by_tenant: BTreeMap<String, BTreeSet<u64>>,
 }
 
 impl Requests {
@@ -58,13 +64,12 @@ impl Requests {
         Some(Ok(first.reply.clone()))
     }
 
-    /// Remembers a reply and evicts the oldest above the limit. Returns whether the change is one that is remembered.
+    /// Remembers a reply. Returns whether the change is one that is remembered.
     pub(super) fn remember(
         &mut self,
         number: u64,
         change: &ControlChange,
         reply: &ControlReply,
-        requests_max: usize,
         effects: &mut Vec<Effect>,
     ) -> bool {
         let Some(asked) = RequestKey::of(change) else { return false };
@@ -78,12 +83,24 @@ impl Requests {
         };
         effects.push(remembered.put());
         self.insert(remembered);
+        true
+    }
+
+    /// Evicts requests above the limit: the oldest or, with `by_tenant`, the oldest of the tenant that has the most.
+    pub(super) fn evict(&mut self, requests_max: usize, by_tenant: bool, effects: &mut Vec<Effect>) {
         while self.by_number.len() > requests_max {
-            let Some((_, oldest)) = self.by_number.pop_first() else { break };
+            let number = if by_tenant {
+                let tenants = self.by_tenant.values();
+                let most = tenants.max_by_key(|numbers| (numbers.len(), Reverse(numbers.first().copied())));
+                most.and_then(|numbers| numbers.first().copied())
+            } else {
+                self.by_number.keys().next().copied()
+            };
+            let Some(oldest) = number.and_then(|number| self.by_number.remove(&number)) else { break };
             effects.push(oldest.delete());
+            unindex(&mut self.by_tenant, oldest.tenant.as_str(), &oldest.number);
             self.by_id.remove(&(oldest.tenant, oldest.request_id));
         }
-        true
     }
 
     /// Whether every number is below `next` and every id is unique.
@@ -95,6 +112,7 @@ impl Requests {
     pub(super) fn insert(&mut self, remembered: Remembered) {
         let id = (remembered.tenant.clone(), remembered.request_id.clone());
         self.by_id.insert(id, remembered.number);
+        self.by_tenant.entry(remembered.tenant.clone()).or_default().insert(remembered.number);
         self.by_number.insert(remembered.number, remembered);
     }
 }
@@ -118,6 +136,7 @@ impl<'a> RequestKey<'a> {
     }
 
     /// Like `of`, but also for a request without an id.
+    #[expect(clippy::too_many_lines, reason = "an arm for each change")]
     fn with_any_id(change: &'a ControlChange) -> Option<Self> {
         let (request_id, tenant, resource) = match change {
             ControlChange::Form { .. }
@@ -136,6 +155,9 @@ impl<'a> RequestKey<'a> {
             | ControlChange::SetNamespaceIdling { .. }
             | ControlChange::Follow { .. }
             | ControlChange::FollowWithHistory { .. }
+            | ControlChange::FollowWithAccess { .. }
+            | ControlChange::StoreShares { .. }
+            | ControlChange::CreateToken { .. }
             | ControlChange::TakeOfferWithRevisions { .. }
             | ControlChange::AdvanceHomeVersion { .. }
             | ControlChange::TakeOffer { .. } => return None,
@@ -175,6 +197,17 @@ impl<'a> RequestKey<'a> {
             }
             ControlChange::SettleOrphan { topic, request_id, .. } => {
                 (request_id, topic.tenant(), topic.resource())
+            }
+            ControlChange::RevokeToken { principal, digest, request_id } => {
+                let resource = format!("token {} of {principal}", digest.id());
+                (request_id, principal.tenant().unwrap_or_default(), resource)
+            }
+            ControlChange::AddGrant { grant, request_id }
+            | ControlChange::RemoveGrant { grant, request_id } => {
+                (request_id, grant.resource.tenant().unwrap_or_default(), grant_resource(grant))
+            }
+            ControlChange::SetQuotas { resource, request_id, .. } => {
+                (request_id, resource.tenant().unwrap_or_default(), format!("the quotas of {resource}"))
             }
         };
         (resource.len() <= RESOURCE_BYTES_MAX).then_some(Self {

@@ -9,7 +9,7 @@ use meridian_model::topology::{NodeRecord, Topic};
 
 use super::core::Core;
 use super::delivery::TopicDelivery;
-use super::home::{HomeStatusRow, Ledger, Revision, TenantHome};
+use super::home::{CopiedAccess, HomeStatusRow, Ledger, Revision, TenantHome};
 use super::idle_timeout::NamespaceIdleTimeout;
 use super::log::ControlLog;
 use super::lost::LostRegion;
@@ -52,6 +52,7 @@ impl ControlMachine {
             None => {}
         }
         machine.agree()?;
+        machine.recount();
         Ok(machine)
     }
 
@@ -90,6 +91,7 @@ impl ControlMachine {
             return Err(CorruptState::row(Table::NamespaceIdling, "the namespace does not exist"));
         }
         self.regions_agree()?;
+        self.access_agrees()?;
         if !self.requests.agree(next_request) {
             return Err(CorruptState::row(Table::Request, "a request number or id is duplicated"));
         }
@@ -206,6 +208,7 @@ impl ControlMachine {
                     NamespaceIdleTimeout::decode(row)?;
                 self.namespace_idle_timeouts.insert((tenant, namespace), idle_ms_max);
             }
+            Table::Token | Table::Grant | Table::Quota => self.access.load(row)?,
             Table::ControlLog => self.log = ControlLog::decode(row)?,
             Table::Request => self.requests.insert(Remembered::decode(row)?),
             _ => return self.load_geo_row(row),
@@ -242,6 +245,10 @@ impl ControlMachine {
                 let ledger = Ledger::decode(row)?;
                 self.ledgers.insert(ledger.tenant.clone(), ledger);
             }
+            Table::CopiedAccess => {
+                self.copied_access.insert(CopiedAccess::decode(row)?.tenant);
+            }
+            Table::RegionShare => self.load_share(row)?,
             Table::LostRegion => {
                 let LostRegion { region, since } = LostRegion::decode(row)?;
                 self.lost.insert(region, since);

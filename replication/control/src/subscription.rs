@@ -8,6 +8,7 @@ use meridian_model::subscription::{Backoff, SubscriptionRules};
 use meridian_model::{Offset, SubscriptionId, TopicName, UnixMs, limits, name};
 use serde::{Deserialize, Serialize};
 
+use super::access::Counted;
 use super::row::{Stored, join_key};
 use super::{ControlDone, ControlMachine, ControlRefusal};
 
@@ -148,6 +149,7 @@ impl ControlMachine {
         };
         effects.push(created.put());
         self.subscriptions.insert(key, created);
+        self.counts.add(topic, Counted::Subscriptions, 1);
         Ok(ControlDone::SubscriptionCreated { id })
     }
 
@@ -190,6 +192,7 @@ impl ControlMachine {
         check_version(subscription, expected_version)?;
         effects.push(subscription.delete());
         self.subscriptions.remove(&(topic.clone(), name.to_owned()));
+        self.counts.add(topic, Counted::Subscriptions, -1);
         self.end_shared(topic, name, effects);
         Ok(ControlDone::Changed)
     }
@@ -205,6 +208,7 @@ impl ControlMachine {
                 false => drop(self.forget_shared(&subscription.topic, &subscription.name, effects)),
             }
             self.subscriptions.remove(&(subscription.topic, subscription.name));
+            self.counts.add(topic, Counted::Subscriptions, -1);
         }
     }
 

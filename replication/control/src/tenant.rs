@@ -82,6 +82,7 @@ impl ControlMachine {
         }
         effects.push(tenant.delete());
         self.tenants.remove(name);
+        self.forget_access_of(name, effects);
         Ok(ControlDone::Changed)
     }
 

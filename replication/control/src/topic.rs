@@ -6,6 +6,7 @@ use meridian_machine::{Effect, Table};
 use meridian_model::topology::{Placement, Replica, Retention, Topic};
 use meridian_model::{GroupId, LogId, NodeId, TopicName};
 
+use super::access::Counted;
 use super::home::Subject;
 use super::node_state::NodeState;
 use super::placement::{Assignment, Candidate, assign};
@@ -57,6 +58,8 @@ impl ControlMachine {
         effects.push(topic.put());
         self.note_groups(&topic, 0);
         self.topics.insert(name.clone(), topic);
+        self.counts.add(name, Counted::Topics, 1);
+        self.counts.add(name, Counted::Partitions, i64::from(partitions));
         Ok(ControlDone::TopicCreated { first_group })
     }
 
@@ -105,6 +108,7 @@ impl ControlMachine {
         effects.push(topic.put());
         let topic = topic.clone();
         self.note_groups(&topic, present as usize);
+        self.counts.add(name, Counted::Partitions, i64::from(total - present));
         Ok(ControlDone::PartitionsAdded { first_group })
     }
 
@@ -138,6 +142,8 @@ impl ControlMachine {
         }
         if let Some(topic) = self.topics.remove(name) {
             self.forget_moves_of(&topic, effects);
+            self.counts.add(name, Counted::Topics, -1);
+            self.counts.add(name, Counted::Partitions, -(topic.partitions.len() as i64));
         }
         self.forget_producers_of(name, effects);
         self.forget_subscriptions_of(name, effects);

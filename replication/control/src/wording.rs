@@ -139,7 +139,9 @@ impl ControlRefusal {
                 )
             }
             // Applying a home region's metadata never fails with these.
-            Self::NotFormed | Self::LastToLead { .. } | Self::OtherHome { .. } => self.to_string(),
+            Self::NotFormed | Self::LastToLead { .. } | Self::OtherHome { .. } | Self::Quota { .. } => {
+                self.to_string()
+            }
         }
     }
 }

@@ -113,11 +113,21 @@ pub enum Table {
     Revision = 60,
     /// Control: deletion records of what a tenant shares, by tenant.
     HomeLedger = 61,
+    /// Control: API tokens, by digest.
+    Token = 62,
+    /// Control: grants, by principal, resource and action.
+    Grant = 63,
+    /// Control: quotas and the defaults for new tenants, by resource and kind.
+    Quota = 64,
+    /// Control: tenants whose tokens, grants and quotas came from their home region, by tenant.
+    CopiedAccess = 65,
+    /// Control: this region's shares of global limits, and what it has lent, by resource and kind.
+    RegionShare = 70,
 }
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 48] = [
+    pub const ALL: [Table; 53] = [
         Table::Core,
         Table::Segment,
         Table::Producer,
@@ -166,6 +176,11 @@ impl Table {
         Table::NamespaceIdling,
         Table::Revision,
         Table::HomeLedger,
+        Table::Token,
+        Table::Grant,
+        Table::Quota,
+        Table::CopiedAccess,
+        Table::RegionShare,
     ];
 
     /// Whether the state machine only writes this table and does not load it on restore. Leaders look rows up in it,

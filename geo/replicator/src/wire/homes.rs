@@ -11,6 +11,7 @@ use meridian_model::{Region, RegionSet, UnixMs, limits};
 use meridian_proto::geo as pb;
 use meridian_proto::geo::link_request::Said;
 
+use super::access::{access, access_from};
 use super::history::{self, birth_from};
 use super::{optional, region_from};
 
@@ -24,7 +25,7 @@ pub(super) fn metadata(metadata: MetadataMessage) -> Said {
             };
             Said::Digests(pb::TenantDigests { tenants: digests.into_iter().map(digest).collect() })
         }
-        MetadataMessage::Tenant(told, known) => {
+        MetadataMessage::Tenant(told, known, granted) => {
             let TenantTold { tenant, at, base, heir, namespaces, elsewhere, asked } = *told;
             Said::Told(pb::TenantTold {
                 tenant,
@@ -35,6 +36,7 @@ pub(super) fn metadata(metadata: MetadataMessage) -> Said {
                 elsewhere,
                 asked,
                 history: known.map(|known| history::history(*known)),
+                access: granted.map(|granted| access(*granted)),
             })
         }
         MetadataMessage::Offer(offer, revisions) => {
@@ -79,6 +81,7 @@ pub(super) fn told_from(sent: pb::TenantTold) -> Option<MetadataMessage> {
     Some(MetadataMessage::Tenant(
         Box::new(told),
         optional(sent.history, history::history_from)?.map(Box::new),
+        optional(sent.access, access_from)?.map(Box::new),
     ))
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Everything that another region sends is parsed here, once.
 
+mod access;
 mod acks;
 mod audit;
 mod history;
@@ -9,6 +10,7 @@ mod homes;
 mod messages;
 mod peer;
 mod refusal;
+mod shares;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +24,7 @@ pub(super) use audit::{asked, asked_from, heads, heads_from, kept_log, kept_log_
 pub(super) use history::{claim, claim_from};
 pub(super) use messages::{heard, heard_from, hello, hello_from, said, said_from};
 pub(super) use peer::{answer, answer_from, brought, open, opened, request_from};
+pub(super) use shares::{lease, lease_from, report, reports_from};
 
 fn head_from(bytes: &Bytes) -> Option<Head> {
     bytes[..].try_into().ok().map(Head)

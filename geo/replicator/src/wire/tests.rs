@@ -11,11 +11,13 @@ use meridian_geo_protocol::audit::HeadAt;
 use meridian_geo_protocol::coverage::Divergence;
 use meridian_geo_protocol::link::Heartbeat;
 use meridian_geo_protocol::{AckEpoch, AckSet, AckUpdate, Refused, RouteEpoch};
+use meridian_model::access::{Action, ApiToken, Grant, TokenDigest};
 use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{
-    Birth, Deletion, HomeVersion, NamespaceRevision, NamespaceTold, TenantAsk, TenantDigest, TenantHistory,
-    TenantOffer, TenantTold, TopicClaim, TopicIdentity, TopicRevision, TopicTold,
+    Birth, Deletion, HomeVersion, NamespaceRevision, NamespaceTold, TenantAccess, TenantAsk, TenantDigest,
+    TenantHistory, TenantOffer, TenantTold, TopicClaim, TopicIdentity, TopicRevision, TopicTold,
 };
+use meridian_model::quota::{Quota, QuotaKey, QuotaKind, QuotaScope, QuotaSource};
 use meridian_model::subscription;
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, Retention};
 use meridian_model::{
@@ -90,6 +92,48 @@ fn malformed_deletion_records_are_refused() {
     }
 }
 
+fn tenant_access() -> TenantAccess {
+    let token = |byte, expires_at| ApiToken {
+        digest: TokenDigest([byte; 32]),
+        principal: "token:t/alice".parse().expect("a principal"),
+        created_at: UnixMs(3),
+        expires_at,
+    };
+    let grant = Grant {
+        principal: "jwt:a:b/c".parse().expect("a principal"),
+        resource: "t/n/x/s".parse().expect("a resource"),
+        action: Action::Consume,
+    };
+    let quota = |kind, scope, source| {
+        (QuotaKey { resource: "t".parse().expect("a resource"), kind }, Quota { limit: 5, scope, source })
+    };
+    TenantAccess {
+        tokens: vec![token(1, None), token(2, Some(UnixMs(9)))],
+        grants: vec![grant],
+        quotas: vec![
+            quota(QuotaKind::PublishBytes, QuotaScope::Global, QuotaSource::Set),
+            quota(QuotaKind::Topics, QuotaScope::Region, QuotaSource::Default),
+        ],
+    }
+}
+
+#[test]
+fn malformed_tokens_grants_and_quotas_are_refused() {
+    let broken: [fn(&mut pb::TenantAccess); 6] = [
+        |sent| sent.tokens[0].digest = Bytes::from_static(b"short"),
+        |sent| sent.tokens[0].principal = "token:a b".into(),
+        |sent| sent.grants[0].action = "own".into(),
+        |sent| sent.grants[0].resource.clear(),
+        |sent| sent.quotas[0].quota = "luck".into(),
+        |sent| sent.grants = vec![sent.grants[0].clone(); meridian_model::limits::GRANTS_TENANT_MAX + 1],
+    ];
+    for change in broken {
+        let mut sent = super::access::access(tenant_access());
+        change(&mut sent);
+        assert_eq!(super::access::access_from(sent), None);
+    }
+}
+
 fn metadata() -> [MetadataMessage; 4] {
     let at = |version| HomeVersion { epoch: 3, home: region("a"), version };
     let retention = Retention { age_ms: Some(7), bytes: None };
@@ -111,8 +155,12 @@ fn metadata() -> [MetadataMessage; 4] {
     let offer = TenantOffer { tenant: "t".into(), at: at(9), namespaces: namespaces.clone() };
     [
         MetadataMessage::Digests(vec![TenantDigest { tenant: "t".into(), at: at(2), changed_at: UnixMs(4) }]),
-        MetadataMessage::Tenant(Box::new(told(None, None)), None),
-        MetadataMessage::Tenant(Box::new(told(Some(at(1)), Some(region("b")))), Some(Box::new(history()))),
+        MetadataMessage::Tenant(Box::new(told(None, None)), None, None),
+        MetadataMessage::Tenant(
+            Box::new(told(Some(at(1)), Some(region("b")))),
+            Some(Box::new(history())),
+            Some(Box::new(tenant_access())),
+        ),
         MetadataMessage::Offer(Box::new(offer), history().revisions),
     ]
 }

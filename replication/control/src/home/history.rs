@@ -54,7 +54,7 @@ fn revised(known: Revision, received_settings_at: UnixMs, ahead: bool) -> Revisi
 }
 
 impl ControlMachine {
-    pub(crate) fn follow_with_history(
+    pub(super) fn follow_with_history(
         &mut self,
         from: &Region,
         (told, history): (&TenantTold, &TenantHistory),

@@ -5,7 +5,9 @@
 //! previous release does, which deletes every absent topic. It *holds* a topic by adding it to the proposed listing
 //! with zero partitions: a count that no home lists, and that marks the topic as an orphan from then on.
 
-use meridian_model::home::{Deletion, HomeVersion, TenantDigest, TenantHistory, TenantTold, TopicTold};
+use meridian_model::home::{
+    Deletion, HomeVersion, TenantAccess, TenantDigest, TenantHistory, TenantTold, TopicTold,
+};
 use meridian_model::topology::Topic;
 use meridian_model::{Region, TopicName, UnixMs};
 
@@ -22,6 +24,8 @@ pub struct ReceivedMetadata {
     pub told: TenantTold,
     /// `None` on a link at feature level 1.
     pub history: Option<TenantHistory>,
+    /// See [`ControlMachine::access_for`].
+    pub access: Option<TenantAccess>,
     /// A digest was [behind](ControlMachine::is_behind) since the tenant was last followed.
     pub seen_behind: bool,
 }
@@ -57,7 +61,7 @@ impl ControlMachine {
         replica_count: u32,
         seed: u128,
     ) -> ControlChange {
-        let ReceivedMetadata { from, mut told, mut history, seen_behind } = received;
+        let ReceivedMetadata { from, mut told, mut history, access, seen_behind } = received;
         if history.is_none() {
             let (held, absent): (Vec<&Topic>, Vec<&Topic>) =
                 self.absent_topics(&told).into_iter().partition(|topic| self.is_held(&topic.name));
@@ -73,9 +77,14 @@ impl ControlMachine {
             }
         }
         let told = Box::new(told);
-        match history.map(Box::new) {
-            Some(history) => ControlChange::FollowWithHistory { from, told, history, replica_count, seed },
-            None => ControlChange::Follow { from, told, replica_count, seed },
+        match (history.map(Box::new), access.map(Box::new)) {
+            (Some(history), Some(access)) => {
+                ControlChange::FollowWithAccess { from, told, history, access, replica_count, seed }
+            }
+            (Some(history), None) => {
+                ControlChange::FollowWithHistory { from, told, history, replica_count, seed }
+            }
+            (None, _) => ControlChange::Follow { from, told, replica_count, seed },
         }
     }
 

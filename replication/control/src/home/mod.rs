@@ -1,8 +1,9 @@
 //! A tenant's home: the one region that may change its shared metadata, and the handover of that role.
 //!
 //! Only namespaces that replicate are shared. A tenant's other namespaces are local to each region, as are
-//! subscriptions, producers, nodes and links.
+//! subscriptions, producers, nodes and links. Its tokens, grants and quotas are shared whole.
 
+mod access;
 mod following;
 mod history;
 mod inference;
@@ -20,6 +21,7 @@ use meridian_model::home::{Birth, HomeVersion};
 use meridian_model::{Region, TopicName, limits};
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::access::CopiedAccess;
 pub use self::inference::ReceivedMetadata;
 pub(super) use self::ledger::Ledger;
 pub(super) use self::revision::Revision;

@@ -28,9 +28,13 @@ impl ControlMachine {
     }
 
     /// Whether this region sends a tenant's metadata to `to` over a link at `level`. At level 1 the listing of a
-    /// rolled-back home would delete what it lacks, so it is withheld until that home is promoted.
+    /// rolled-back home would delete what it lacks, so it is withheld until that home is promoted. A handover is
+    /// withheld too if the heir would take over without the tenant's tokens, grants and quotas.
     fn sends_metadata_to(&self, row: &TenantHome, to: &Region, level: FeatureLevel) -> bool {
         if !level.allows(Feature::TopicIds) && self.restored_from(&row.tenant).is_some() {
+            return false;
+        }
+        if !level.allows(Feature::Tenancy) && row.heir.is_some() && self.has_access_rows(&row.tenant) {
             return false;
         }
         let here = self.region();

@@ -1,10 +1,12 @@
 //! Tests of the control group: scenarios (CTL-1), and random operations checked against a model.
 
+mod access;
 mod check;
 mod codec;
 mod coverage;
 mod feature_level;
 mod fencing;
+mod global_shares;
 mod golden;
 mod homes;
 mod idle_timeout;
@@ -44,6 +46,9 @@ const SMALL: Bounds = Bounds {
     deletions_max: 2,
     links_max: 2,
     epoch_max: 3,
+    tokens_tenant_max: 2,
+    grants_tenant_max: 2,
+    quotas_tenant_max: 2,
 };
 
 /// A machine with its disk: every command goes over the wire, and the machine is restored after each.
@@ -104,7 +109,7 @@ impl Cluster {
             key: key.clone(),
             value: value.clone(),
         });
-        ControlMachine::restore(rows).expect("sound rows")
+        ControlMachine::restore_with_bounds(rows, self.machine.bounds).expect("sound rows")
     }
 
     fn write(&mut self, effects: Vec<Effect>) {

@@ -3,6 +3,7 @@
 //! Invalid rows are rejected, using memory proportional to their size. A restored state machine applies commands
 //! without panicking, and writes rows from which the same state is restored.
 
+mod access;
 mod regions;
 mod replicas;
 
@@ -58,6 +59,7 @@ fn apply(machine: &mut ControlMachine, entry: Option<&Bytes>) -> Vec<Effect> {
     }
     replicas::assert_sound(machine);
     regions::assert_sound(machine);
+    access::assert_sound(machine);
     effects
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_geo_protocol::Routes;
 use meridian_model::feature::FeatureLevel;
 use meridian_model::home::{
-    NamespaceRevision, TenantAsk, TenantDigest, TenantHistory, TenantOffer, TenantTold,
+    NamespaceRevision, TenantAccess, TenantAsk, TenantDigest, TenantHistory, TenantOffer, TenantTold,
 };
 use meridian_model::topology::{BacklogPolicy, DeliveryPolicy, Retention, Topic};
 use meridian_model::{Region, TopicName};
@@ -26,7 +26,7 @@ pub(super) enum Shape {
 pub(super) enum Said {
     Digests(Vec<TenantDigest>),
     Asks(Vec<TenantAsk>),
-    Told(Box<TenantTold>, Option<TenantHistory>),
+    Told(Box<TenantTold>, Option<TenantHistory>, Option<TenantAccess>),
     Offer(TenantOffer, Vec<NamespaceRevision>),
 }
 
@@ -173,7 +173,10 @@ impl World {
             }
             Said::Asks(asks) => {
                 let told = asks.iter().filter_map(|ask| machine.tell(&from, ask, level));
-                self.wire.extend(told.map(|(told, history)| answer(Said::Told(Box::new(told), history))));
+                self.wire.extend(told.map(|(told, history)| {
+                    let access = machine.access_for(&told, level);
+                    answer(Said::Told(Box::new(told), history, access))
+                }));
                 let lost = |ask: TenantAsk| {
                     let past = ask.newer.filter(|newer| machine.has_lost(&ask.tenant, newer))?;
                     Some(ControlChange::AdvanceHomeVersion { tenant: ask.tenant, past })
@@ -182,10 +185,10 @@ impl World {
                     self.take(&to, change);
                 }
             }
-            Said::Told(told, history) => {
+            Said::Told(told, history, access) => {
                 let seen_behind = self.seen_behind.contains(&to);
                 let change = machine.follow_command(
-                    ReceivedMetadata { from, told: *told, history, seen_behind },
+                    ReceivedMetadata { from, told: *told, history, access, seen_behind },
                     2,
                     seed,
                 );

@@ -52,6 +52,8 @@ impl Refused {
             ControlRefusal::LastToLead { .. } => *self == Refused::LastToLead,
             // Here one region is alone, and its own home.
             ControlRefusal::OtherHome { .. } => false,
+            // The model sets no quotas.
+            ControlRefusal::Quota { .. } => false,
         }
     }
 }
@@ -262,6 +264,8 @@ impl Model {
             ControlChange::ActOnHome { .. }
             | ControlChange::Follow { .. }
             | ControlChange::FollowWithHistory { .. }
+            | ControlChange::FollowWithAccess { .. }
+            | ControlChange::StoreShares { .. }
             | ControlChange::TakeOfferWithRevisions { .. }
             | ControlChange::AdvanceHomeVersion { .. }
             | ControlChange::TakeOffer { .. }
@@ -270,6 +274,11 @@ impl Model {
             }
             ControlChange::ShareSubscription { .. }
             | ControlChange::SetRegionLost { .. }
+            | ControlChange::CreateToken { .. }
+            | ControlChange::RevokeToken { .. }
+            | ControlChange::AddGrant { .. }
+            | ControlChange::RemoveGrant { .. }
+            | ControlChange::SetQuotas { .. }
             | ControlChange::FormAtLevel { .. }
             | ControlChange::RaiseFeatureLevel { .. }
             | ControlChange::SetNamespaceIdling { .. } => {

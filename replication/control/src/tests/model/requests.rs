@@ -42,6 +42,10 @@ pub(in crate::tests) fn request_id(change: &mut ControlChange) -> Option<&mut St
         | ControlChange::SetNamespaceRegions { request_id, .. }
         | ControlChange::SetNamespacePolicy { request_id, .. }
         | ControlChange::SetRoutes { request_id, .. }
+        | ControlChange::RevokeToken { request_id, .. }
+        | ControlChange::AddGrant { request_id, .. }
+        | ControlChange::RemoveGrant { request_id, .. }
+        | ControlChange::SetQuotas { request_id, .. }
         | ControlChange::ActOnHome { request_id, .. }
         | ControlChange::SettleOrphan { request_id, .. } => Some(request_id),
         ControlChange::Form { .. }
@@ -60,6 +64,9 @@ pub(in crate::tests) fn request_id(change: &mut ControlChange) -> Option<&mut St
         | ControlChange::SetNamespaceIdling { .. }
         | ControlChange::Follow { .. }
         | ControlChange::FollowWithHistory { .. }
+        | ControlChange::FollowWithAccess { .. }
+        | ControlChange::StoreShares { .. }
+        | ControlChange::CreateToken { .. }
         | ControlChange::TakeOfferWithRevisions { .. }
         | ControlChange::AdvanceHomeVersion { .. }
         | ControlChange::TakeOffer { .. } => None,

@@ -64,6 +64,11 @@ pub(super) fn command(dice: &mut Dice<'_>, model: &Model, met: &mut Coverage) ->
         ControlChange::CreateTenant { .. } => Met::OpCreateTenant,
         ControlChange::ShareSubscription { .. }
         | ControlChange::SetRegionLost { .. }
+        | ControlChange::CreateToken { .. }
+        | ControlChange::RevokeToken { .. }
+        | ControlChange::AddGrant { .. }
+        | ControlChange::RemoveGrant { .. }
+        | ControlChange::SetQuotas { .. }
         | ControlChange::FormAtLevel { .. }
         | ControlChange::RaiseFeatureLevel { .. }
         | ControlChange::SetNamespaceIdling { .. } => {
@@ -97,6 +102,8 @@ pub(super) fn command(dice: &mut Dice<'_>, model: &Model, met: &mut Coverage) ->
         ControlChange::ActOnHome { .. }
         | ControlChange::Follow { .. }
         | ControlChange::FollowWithHistory { .. }
+        | ControlChange::FollowWithAccess { .. }
+        | ControlChange::StoreShares { .. }
         | ControlChange::TakeOfferWithRevisions { .. }
         | ControlChange::AdvanceHomeVersion { .. }
         | ControlChange::TakeOffer { .. }

@@ -81,6 +81,8 @@ pub(super) fn changes(tenant: &str, namespace: &str) -> Vec<ControlChange> {
     ]
     .into_iter()
     .chain(with_topic_ids(tenant, namespace))
+    .chain([follow_with_access(tenant, namespace)])
+    .chain(super::access::changes(tenant))
     .chain([set(&[eu])])
     .collect()
 }
@@ -124,6 +126,16 @@ fn with_topic_ids(tenant: &str, namespace: &str) -> [ControlChange; 5] {
         },
         ControlChange::FollowWithHistory { from, told, history, replica_count: copies, seed },
     ]
+}
+
+/// A later home sends the tenant's tokens, grants and quotas.
+fn follow_with_access(tenant: &str, namespace: &str) -> ControlChange {
+    let ControlChange::Follow { from, mut told, replica_count, seed } = follow(tenant, namespace) else {
+        unreachable!("`follow` makes that variant")
+    };
+    told.at.epoch = 14;
+    let access = Box::new(super::access::of_tenant(tenant));
+    ControlChange::FollowWithAccess { from, told, history: Box::default(), access, replica_count, seed }
 }
 
 /// Another region became the home, and says so.
