@@ -10,7 +10,6 @@ use meridian_config::{
     ClusterConfig, Config, GeoConfig, ListenConfig, NodeConfig, SeedNodeConfig, StorageConfig,
 };
 use meridian_model::{Incarnation, Region};
-use meridian_net::authentication::Anonymous;
 use meridian_raft::runtime::next_random;
 use meridian_replica::Replicas;
 use meridian_server::{Node, NodeError, NodeParts};
@@ -140,7 +139,6 @@ impl Machine {
             writer_thread: false,
             dial: Arc::new(net.clone()),
             listen: Arc::new(net),
-            authentication: Arc::new(Anonymous),
             clock: Arc::clone(&self.clock) as _,
             incarnation,
             may_only_join: history == DiskHistory::Replacement,

@@ -1,7 +1,7 @@
-//! A node's listeners: accepting connections, request limits, TLS and authentication.
+//! A node's listeners: accepting connections, request limits and TLS.
 
 pub mod acceptor;
-pub mod authentication;
+pub mod budget;
 pub mod call_outcome;
 pub mod cluster_check;
 pub mod descriptors;

@@ -1,6 +1,7 @@
 //! One node: the gRPC handlers, the wiring of its components, and telemetry.
 
 mod advertised;
+mod audit_topic;
 mod introspection;
 pub mod node;
 #[cfg(feature = "rocks")]

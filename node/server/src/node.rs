@@ -11,12 +11,13 @@ use meridian_cluster::reconcile::{self, DiskSpace, FileSystem, UnlimitedDisk, Wr
 use meridian_cluster::storage_format::StorageFormat;
 use meridian_config::{Config, ListenConfig};
 use meridian_geo_replicator::ReplicationProgress;
+use meridian_identity::IdentityError;
 use meridian_model::topology::NodeAddresses;
 use meridian_model::{Clock, Incarnation, NodeId};
-use meridian_net::authentication::Authenticate;
 use meridian_net::listen::{Bound, Listen};
 use meridian_net::servers::{Lifecycle, ListenerFailed};
 use meridian_net::tls::{Tls, TlsError};
+use meridian_quota::Quotas;
 use meridian_raft::log_store::TailBudget;
 use meridian_raft::rollback::RolledBack;
 use meridian_raft::transport::{AddressBook, Dial, Links, RateLimiter, TlsDial};
@@ -30,7 +31,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::advertised::{self, Advertised, BoundAddresses};
-use crate::wiring::{Listeners, Wiring};
+use crate::wiring::{Listeners, Wiring, load_gate};
 use crate::{rollback, writer_thread};
 
 /// How long a write may stall before the node stops, so that other nodes take over its leaderships.
@@ -52,8 +53,6 @@ pub struct NodeParts {
     pub dial: Arc<dyn Dial>,
     /// Binds this node's listeners.
     pub listen: Arc<dyn Listen>,
-    /// Authenticates clients and operators.
-    pub authentication: Arc<dyn Authenticate>,
     /// The wall clock.
     pub clock: Arc<dyn Clock>,
     /// The incarnation of the data directory.
@@ -89,6 +88,9 @@ pub enum NodeError {
     /// The TLS configuration is unusable.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// The `[auth]` section is unusable.
+    #[error(transparent)]
+    Auth(#[from] IdentityError),
     /// The storage engine failed.
     #[error(transparent)]
     Engine(#[from] EngineError),
@@ -175,7 +177,8 @@ fn disk_space(data_dir: Option<PathBuf>) -> Arc<dyn DiskSpace> {
 async fn load_tls(config: &Config, own: NodeId) -> Result<Option<Arc<Tls>>, TlsError> {
     let Some(files) = config.tls.clone() else { return Ok(None) };
     let (cluster, hosts) = (config.cluster.name.clone(), meridian_net::tls::advertised_hosts(config));
-    let loading = tokio::task::spawn_blocking(move || Tls::load(&files, &cluster, own, hosts));
+    let authenticates = config.auth.is_some();
+    let loading = tokio::task::spawn_blocking(move || Tls::load(&files, &cluster, own, hosts, authenticates));
     loading.await.map_err(|error| TlsError::Unfit(error.to_string()))?.map(Some)
 }
 
@@ -249,6 +252,7 @@ impl Node {
             addresses: addresses.clone(),
             registry: Arc::clone(&registry),
             control: Arc::clone(&control),
+            quotas: Quotas::new(&control, &registry, &links),
             links,
             clocks,
             parts: group_parts.clone(),
@@ -262,7 +266,7 @@ impl Node {
             dial: parts.dial,
             retention_holds: Arc::default(),
             publishing: Arc::default(),
-            authentication: parts.authentication,
+            gate: load_gate(&config, &control)?,
             tls,
         };
         let (stop, stopped) = watch::channel(false);

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use meridian_cluster::data_dir::DataDir;
 use meridian_model::Clock;
-use meridian_net::authentication::Anonymous;
 use meridian_net::listen::TcpListen;
 use meridian_raft::transport::TcpDial;
 use meridian_storage::{Disk, RocksEngine, Writer};
@@ -22,7 +21,6 @@ impl NodeParts {
             writer_thread: true,
             dial: Arc::new(TcpDial),
             listen: Arc::new(TcpListen),
-            authentication: Arc::new(Anonymous),
             clock,
             incarnation: directory.incarnation(),
             may_only_join: directory.may_only_join(),

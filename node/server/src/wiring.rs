@@ -1,8 +1,15 @@
 //! Builds a node's components and connects them: gRPC services, listeners, reconcilers and cluster bootstrap.
 
+mod access;
+mod admin;
+mod enforcement;
+mod quotas;
+
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
+use meridian_access::Gate;
 use meridian_api::Append;
 use meridian_cluster::bootstrap::{Bootstrap, BootstrapState};
 use meridian_cluster::comparison::Comparison;
@@ -27,19 +34,15 @@ use meridian_consume::session::PartitionChannels;
 use meridian_consume_core::subscription::DispatchBounds;
 use meridian_consume_runtime::{BatchCacheBudget, DispatchRuntime};
 use meridian_geo_link::PublishStats;
-use meridian_geo_replicator::{ActiveLinks, Auditor, Replicator, ReplicatorParts};
+use meridian_geo_replicator::{ActiveLinks, Replicator, ReplicatorParts};
 use meridian_model::limits::{RESPONSE_BYTES_MAX, RPC_BYTES_MAX};
 use meridian_model::topology::NodeAddresses;
 use meridian_model::{Clock, Incarnation, NodeId, UnixMs};
-use meridian_net::authentication::Authenticate;
 use meridian_net::cluster_check::ClusterCheck;
 use meridian_net::listen::{Bound, Listen, TcpListen};
 use meridian_net::request_limits::RequestLimiter;
 use meridian_net::servers::{self, Lifecycle};
 use meridian_net::tls::Tls;
-use meridian_proto::admin::admin_service_server::AdminServiceServer;
-use meridian_proto::admin::geo_admin_service_server::GeoAdminServiceServer;
-use meridian_proto::admin::subscription_service_server::SubscriptionServiceServer;
 use meridian_proto::internal::peer_service_server::PeerServiceServer;
 use meridian_proto::v1::metadata_service_server::MetadataServiceServer;
 use meridian_proto::v1::publish_service_server::PublishServiceServer;
@@ -49,6 +52,7 @@ use meridian_proto::v1::subscribe_service_server::SubscribeServiceServer;
 use meridian_publish::producers::Producers;
 use meridian_publish::service::Publish;
 use meridian_publish::{Admission, Health, Publisher};
+use meridian_quota::Quotas;
 use meridian_raft::transport::{Dial, Links, RaftService};
 use meridian_raft::{GroupParts, PeerClocks};
 use meridian_replica::Replicas;
@@ -56,10 +60,11 @@ use meridian_storage::WriterHandle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+pub(crate) use self::access::load_gate;
 use crate::introspection::{reflection, report_health};
 use crate::node::NodeError;
 use crate::publish_latency::TimedAppend;
-use crate::services::{Admin, GeoAdmin, Metadata, Peer, Read, RegionsHandler, Subscriptions};
+use crate::services::{Metadata, Peer, Read, RegionsHandler};
 
 /// Maximum writer backlog, in bytes, for data from other nodes. `limits.inflight_bytes` applies if it is lower.
 const BACKLOG_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -102,6 +107,7 @@ pub(crate) struct Wiring {
     pub(crate) registry: Arc<Replicas>,
     pub(crate) control: Arc<ControlPlane>,
     pub(crate) links: Arc<Links>,
+    pub(crate) quotas: Arc<Quotas>,
     pub(crate) clocks: Arc<PeerClocks>,
     pub(crate) parts: GroupParts,
     pub(crate) bootstrap: Arc<BootstrapState>,
@@ -116,7 +122,8 @@ pub(crate) struct Wiring {
     pub(crate) retention_holds: Arc<RetentionHolds>,
     /// Publish latency, which geo links use to yield to publishers.
     pub(crate) publishing: Arc<PublishStats>,
-    pub(crate) authentication: Arc<dyn Authenticate>,
+    /// `None` without `[auth]`.
+    pub(crate) gate: Option<Arc<Gate>>,
     pub(crate) tls: Option<Arc<Tls>>,
     /// Connects to other regions if TLS is not configured.
     pub(crate) dial: Arc<dyn Dial>,
@@ -145,7 +152,8 @@ impl Wiring {
         read_budget: ReadBudget,
     ) -> ReadServiceServer<Read> {
         let (registry, routing) = (Arc::clone(&self.registry), Arc::clone(routing));
-        ReadServiceServer::new(Read { registry, routing, forwarder, read_budget })
+        let quotas = Arc::clone(&self.quotas);
+        ReadServiceServer::new(Read { registry, routing, forwarder, read_budget, quotas })
             .max_encoding_message_size(RESPONSE_BYTES_MAX)
     }
 
@@ -167,6 +175,8 @@ impl Wiring {
             routing: Arc::clone(routing),
             forwarder: Arc::clone(forwarder),
             stream_credit_bytes: limits.stream_credit_bytes,
+            enforcement: self.enforcement(),
+            request_max: Duration::from_millis(limits.request_ms_max),
         }
     }
 
@@ -190,7 +200,8 @@ impl Wiring {
         let (routing, dispatch) = (Arc::clone(&cursors.routing), Arc::clone(&cursors.dispatch));
         let (channels, cursors) =
             (PartitionChannels { routing, dispatch, links: Arc::clone(&self.links) }, Arc::clone(cursors));
-        SubscribeServiceServer::new(Subscribe { channels, pullers: Pullers::default(), read_budget, cursors })
+        let (pullers, quotas) = (Pullers::default(), Arc::clone(&self.quotas));
+        SubscribeServiceServer::new(Subscribe { channels, pullers, read_budget, cursors, quotas })
             .max_encoding_message_size(RESPONSE_BYTES_MAX)
     }
 
@@ -238,8 +249,10 @@ impl Wiring {
             links: Arc::clone(&self.links),
             dial: Arc::clone(&self.dial),
             publishing: Arc::clone(&self.publishing),
+            quotas: Arc::clone(&self.quotas),
             clock: Arc::new(WallClock(Arc::clone(&self.clocks))),
             tls: self.tls.clone(),
+            link_token_files: self.config.geo.iter().flat_map(|geo| geo.link_token_files.clone()).collect(),
             limits: self.config.limits,
             data_dir: self.data_dir.clone(),
             listener,
@@ -258,34 +271,6 @@ impl Wiring {
         let (routing, forwarder) = (Arc::clone(routing), Arc::clone(forwarder));
         let (registry, links) = (Arc::clone(&self.registry), self.active_links.subscribe());
         RegionsServiceServer::new(RegionsHandler { registry, routing, forwarder, links })
-    }
-
-    /// Builds the admin services.
-    fn administration(
-        &self,
-        routing: &Arc<Routing>,
-        cursors: &Arc<PartitionCursors>,
-        auditor: Auditor,
-    ) -> (AdminServiceServer<Admin>, SubscriptionServiceServer<Subscriptions>, GeoAdminServiceServer<GeoAdmin>)
-    {
-        let admin = Admin {
-            control: Arc::clone(&self.control),
-            routing: Arc::clone(routing),
-            cluster_name: self.config.cluster.name.clone(),
-            prober: self.prober(),
-            format: Arc::clone(&self.format),
-        };
-        let subscriptions = Subscriptions { admin: admin.clone(), cursors: Arc::clone(cursors) };
-        let geo = GeoAdminServiceServer::new(GeoAdmin {
-            admin: admin.clone(),
-            links: self.active_links.subscribe(),
-            auditor,
-        });
-        (
-            AdminServiceServer::new(admin).max_encoding_message_size(RESPONSE_BYTES_MAX),
-            SubscriptionServiceServer::new(subscriptions).max_encoding_message_size(RESPONSE_BYTES_MAX),
-            geo.max_encoding_message_size(RESPONSE_BYTES_MAX),
-        )
     }
 
     /// Builds the service that only other nodes call.
@@ -330,26 +315,23 @@ impl Wiring {
         let publish = self.publish(&routing, &producers, &forwarder);
         let dispatch = self.dispatch_runtime();
         let dead_letters = self.dead_letters(&publish, &dispatch);
+        let read_budget = self.read_budget(&publish.enforcement);
+        let gate_tasks = self.spawn_gate(&publish);
         let publish = PublishServiceServer::new(publish).max_decoding_message_size(RPC_BYTES_MAX);
         let regions = self.regions(&routing, &forwarder);
-        let read_budget = ReadBudget::new(self.config.limits.reading_bytes);
         let read = self.read(&routing, forwarder, read_budget.clone());
         let cursors = self.cursors(&routing, &dispatch);
         let subscribe = self.subscribe(&cursors, read_budget);
         let idle = IdleSubscriptions { control: Arc::clone(&self.control), cursors: Arc::clone(&cursors) };
-        let Replicator { peer_service, audit_peer_service, auditor, tasks: geo_tasks } =
+        let Replicator { peer_service, audit_peer_service, share_peer_service, auditor, tasks: geo_tasks } =
             self.start_replicator(&routing, &cursors, listeners.geo, lifecycle);
-        let (admin, subscriptions, geo) = self.administration(&routing, &cursors, auditor);
+        let admin = self.administration(&routing, &cursors, auditor);
         let metadata = MetadataServiceServer::new(Metadata { routing });
         let expiry = self.expiry(&dispatch);
         let peer = self.peer(producers, cursors, dispatch);
         let (reporter, health) = tonic_health::server::health_reporter();
         let limits = &self.config.limits;
-        let guarded = |limiter| {
-            servers::for_clients(limits, &self.authentication, &limiter)
-                .layer(ClusterCheck::for_clients(&self.links))
-                .add_service(health.clone())
-        };
+        let guarded = |limiter| self.guarded(limiter).add_service(health.clone());
         let clients = guarded(RequestLimiter::new(limits));
         let clients =
             clients.add_service(publish.clone()).add_service(read.clone()).add_service(regions.clone());
@@ -358,8 +340,10 @@ impl Wiring {
         let nodes = servers::for_nodes(limits)
             .layer(ClusterCheck::for_nodes(&self.links))
             .add_service(peer)
+            .add_service(self.quotas.peer_service())
             .add_service(peer_service)
             .add_service(audit_peer_service)
+            .add_service(share_peer_service)
             .add_service(publish)
             .add_service(read)
             .add_service(regions)
@@ -375,18 +359,18 @@ impl Wiring {
         tasks.push(servers::run(servers::raft_acceptor(limits, tls), nodes, listeners.raft, lifecycle));
         match listeners.admin {
             None => {
-                let clients = clients.add_service(admin).add_service(subscriptions).add_service(geo);
+                let clients = admin.add_to(clients);
                 tasks.push(servers::run(for_clients, clients, listeners.client, lifecycle));
             }
             Some(bound) => {
                 // A separate request limiter keeps admin calls and health checks working under any client load.
                 let operators = guarded(RequestLimiter::for_admin(limits)).add_optional_service(reflection());
-                let operators = operators.add_service(admin).add_service(subscriptions).add_service(geo);
+                let operators = admin.add_to(operators);
                 tasks.push(servers::run(for_clients, clients, listeners.client, lifecycle));
                 tasks.push(servers::run(servers::admin_acceptor(limits, tls), operators, bound, lifecycle));
             }
         }
-        tasks.extend(geo_tasks);
+        tasks.extend(geo_tasks.into_iter().chain(gate_tasks));
         tasks.extend(tls.map(|tls| tls.watch(&lifecycle.supervisor)));
         tasks
     }
@@ -407,6 +391,7 @@ impl Wiring {
             comparison: Arc::clone(&self.comparison),
             retention_holds: Arc::clone(&self.retention_holds),
             links: self.active_links.subscribe(),
+            gate: self.gate.clone(),
         };
         let router = crate::telemetry::metrics::router(source);
         tasks.push(self.links.supervisor().spawn("metrics listener", async move {

@@ -12,11 +12,12 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use meridian_proto::v1::{ErrorReason, Failure};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, Sleep};
 use tonic::Status;
 
 use super::RequestPermit;
+use super::account::{Charge, Holding};
 use super::framing::Framing;
 use crate::acceptor::Peer;
 
@@ -27,19 +28,26 @@ use crate::acceptor::Peer;
 #[derive(Clone)]
 pub struct Held {
     budget: Arc<Semaphore>,
+    /// The bytes that the request's account holds, if it has one.
+    holding: Option<Holding>,
     taken: Arc<Mutex<Taken>>,
 }
 
 #[derive(Default)]
 struct Taken {
-    bytes: Option<OwnedSemaphorePermit>,
+    bytes: Option<Charge>,
     streaming: bool,
 }
 
 impl Held {
     /// Creates an empty share of `budget`, which has one permit per byte.
     pub fn new(budget: Arc<Semaphore>) -> Self {
-        Self { budget, taken: Arc::default() }
+        Self { budget, holding: None, taken: Arc::default() }
+    }
+
+    /// Counts the share against an account too.
+    pub(super) fn of_account(self, holding: Option<Holding>) -> Self {
+        Self { holding, ..self }
     }
 
     /// Marks the request as a stream: reading the next message releases the bytes of the previous one.
@@ -48,10 +56,8 @@ impl Held {
     }
 
     /// Splits off up to `bytes` bytes, so that a forwarded message stays counted after the next one is read.
-    pub fn split(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let mut taken = self.taken.lock();
-        let held = taken.bytes.as_mut()?;
-        held.split(bytes.min(held.num_permits()))
+    pub fn split(&self, bytes: usize) -> Option<Charge> {
+        self.taken.lock().bytes.as_mut()?.split(bytes)
     }
 
     fn take(&self, bytes: usize) -> Result<(), Failure> {
@@ -59,8 +65,7 @@ impl Held {
             let why = "this node has reached its limit on in-flight request bytes; try again";
             Failure::new(ErrorReason::Throttled, why)
         };
-        let count = u32::try_from(bytes).map_err(|_| exhausted())?;
-        let more = Arc::clone(&self.budget).try_acquire_many_owned(count).map_err(|_| exhausted())?;
+        let more = Charge::take(&self.budget, self.holding.as_ref(), bytes).ok_or_else(exhausted)?;
         match &mut self.taken.lock().bytes {
             Some(taken) => taken.merge(more),
             none => *none = Some(more),
@@ -74,7 +79,7 @@ impl Held {
         if taken.streaming
             && let Some(bytes) = &mut taken.bytes
         {
-            drop(bytes.split(bytes.num_permits().saturating_sub(open)));
+            drop(bytes.split(bytes.units().saturating_sub(open)));
         }
     }
 }
@@ -154,9 +159,10 @@ impl Body for RequestBody {
         let Poll::Ready(frame) = Pin::new(&mut this.inner).poll_frame(cx) else {
             return this.poll_overdue(cx).map(|overdue| Some(Err(overdue)));
         };
-        if let Some(Ok(frame)) = &frame
-            && let Some(data) = frame.data_ref()
-        {
+        if let Some(Ok(frame)) = &frame {
+            // Trailers are dropped. tonic would merge them into the request's metadata, where they could pass for the
+            // headers that only another node may set.
+            let Some(data) = frame.data_ref() else { return Poll::Ready(None) };
             this.held.take(data.len())?;
             this.read(data);
             this.check_length()?;
@@ -321,6 +327,28 @@ mod tests {
         drop((body, held));
         assert_eq!(budget.available_permits(), 1_000);
         trickle.await.expect("ends with its reader");
+    }
+
+    /// A body of nothing but trailers.
+    struct Trailers;
+
+    impl Body for Trailers {
+        type Data = Bytes;
+        type Error = Status;
+
+        fn poll_frame(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+        ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+            Poll::Ready(Some(Ok(Frame::trailers(http::HeaderMap::new()))))
+        }
+    }
+
+    #[tokio::test]
+    async fn request_trailers_are_dropped() {
+        let held = Held::new(Arc::new(Semaphore::new(100)));
+        let mut body = RequestBody::new(tonic::body::Body::new(Trailers), held, Duration::from_secs(60));
+        assert!(next(&mut body).await.is_none());
     }
 
     #[tokio::test]

@@ -2,12 +2,15 @@
 //!
 //! Both limits apply across all connections. At a limit the response is `RESOURCE_EXHAUSTED` with a retry delay. A
 //! message that stays incomplete gets the same response, so it holds its bytes no longer than the request timeout.
+//! The requests of one [`Account`] may hold only part of each limit.
 
+mod account;
 mod body;
 mod framing;
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,10 +18,11 @@ use http::{Request, Response};
 use meridian_config::LimitsConfig;
 use meridian_model::limits::RPC_BYTES_MAX;
 use meridian_proto::v1::{ErrorReason, Failure};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tonic::body::Body;
 use tower::{Layer, Service};
 
+pub use account::{Account, Accounts, Charge};
 pub use body::Held;
 use body::{RequestBody, ResponseBody};
 
@@ -29,13 +33,15 @@ use crate::acceptor::{InFlightRequest, Peer};
 pub struct RequestLimiter {
     requests: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
+    requests_by_account: Arc<Accounts<AtomicUsize>>,
+    bytes_by_account: Arc<Accounts<AtomicUsize>>,
     /// Maximum time from a message's first byte to its last.
     message_max: Duration,
 }
 
 /// The permit of one in-flight request.
 pub(crate) struct RequestPermit {
-    _request: OwnedSemaphorePermit,
+    _request: Charge,
     _in_flight: Option<InFlightRequest>,
 }
 
@@ -45,6 +51,8 @@ impl RequestLimiter {
         Self {
             requests: Arc::new(Semaphore::new(limits.requests_max.min(Semaphore::MAX_PERMITS))),
             bytes: Arc::new(Semaphore::new(limits.receiving_bytes)),
+            requests_by_account: Arc::default(),
+            bytes_by_account: Arc::default(),
             message_max: Duration::from_millis(limits.request_ms_max),
         }
     }
@@ -60,8 +68,9 @@ impl RequestLimiter {
         Self { requests: semaphore(requests_max), bytes: semaphore(bytes_max), ..Self::new(limits) }
     }
 
-    fn permit(&self, peer: Option<&Peer>) -> Option<RequestPermit> {
-        let request = Arc::clone(&self.requests).try_acquire_owned().ok()?;
+    fn permit(&self, peer: Option<&Peer>, account: Option<&Account>) -> Option<RequestPermit> {
+        let holding = account.map(|account| self.requests_by_account.get(account));
+        let request = Charge::take(&self.requests, holding.as_ref(), 1)?;
         Some(RequestPermit { _request: request, _in_flight: peer.map(Peer::begin) })
     }
 }
@@ -101,10 +110,12 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let Some(permit) = self.limiter.permit(request.extensions().get::<Peer>()) else {
+        let account = request.extensions().get::<Account>();
+        let Some(permit) = self.limiter.permit(request.extensions().get::<Peer>(), account) else {
             return Box::pin(async { Ok(too_many().into_status().into_http()) });
         };
-        let held = Held::new(Arc::clone(&self.limiter.bytes));
+        let holding = account.map(|account| self.limiter.bytes_by_account.get(account));
+        let held = Held::new(Arc::clone(&self.limiter.bytes)).of_account(holding);
         let (mut parts, body) = request.into_parts();
         parts.extensions.insert(held.clone());
         let sender = parts.extensions.get::<Peer>().cloned();

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::State;
 use axum::routing::get;
+use meridian_access::Gate;
 use meridian_cluster::comparison::Comparison;
 use meridian_cluster::destinations::RetentionHolds;
 use meridian_geo_replicator::ActiveLinks;
 use meridian_model::GroupId;
+use meridian_quota::Quotas;
 use meridian_raft::{Group, GroupParts};
 use meridian_replica::Replicas;
 use prometheus_client::encoding::text::encode;
@@ -19,7 +21,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry as Metrics;
 use tokio::sync::watch;
 
-use super::links;
+use super::{links, quotas};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ReplicaLabels {
@@ -51,6 +53,10 @@ pub struct Source {
     pub retention_holds: Arc<RetentionHolds>,
     /// The links to other regions, once they have started.
     pub(crate) links: watch::Receiver<Option<ActiveLinks>>,
+    /// The quota runtime.
+    pub(crate) quotas: Arc<Quotas>,
+    /// The gate, on a node with `[auth]`.
+    pub(crate) gate: Option<Arc<Gate>>,
 }
 
 impl Source {
@@ -111,8 +117,12 @@ impl Source {
         if let Some(active) = self.links.borrow().clone() {
             links::register(&mut metrics, &active);
         }
+        if let Some(gate) = &self.gate {
+            super::access::register(&mut metrics, gate);
+        }
         self.by_group(&mut metrics, &groups);
         self.retention(&mut metrics);
+        quotas::register(&mut metrics, &self.quotas);
         let mut text = String::new();
         match encode(&mut text, &metrics) {
             Ok(()) => text,

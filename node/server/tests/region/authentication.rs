@@ -1,6 +1,9 @@
 //! Every service refuses unauthenticated callers.
 
-use meridian_net::authentication::{Authenticate, Caller, Credential};
+use std::path::Path;
+
+use meridian_config::AuthConfig;
+use meridian_model::access::token_from;
 use meridian_proto::DESCRIPTORS;
 use meridian_proto::v1::metadata_service_client::MetadataServiceClient;
 use meridian_proto::v1::{ErrorReason, Failure, LookupTopicRequest};
@@ -15,13 +18,18 @@ use tonic_prost::ProstCodec;
 use crate::cluster::private_host;
 use crate::producer::channel;
 use crate::single::Single;
+use crate::wait::until;
 
-struct OnlyAlice;
+/// The random bytes of the bootstrap token.
+const BOOTSTRAP: [u8; 32] = [1; 32];
 
-impl Authenticate for OnlyAlice {
-    fn caller(&self, credential: Credential<'_>) -> Option<Caller> {
-        (credential.token == Some("Bearer alice")).then(|| Caller { name: "alice".into() })
-    }
+/// Starts a node in `directory` that knows only the bootstrap token.
+async fn start(directory: &Path) -> Single {
+    let (file, data) = (directory.join("bootstrap-token"), directory.join("data"));
+    std::fs::write(&file, token_from(BOOTSTRAP)).expect("the token is written");
+    std::fs::create_dir(&data).expect("a data directory");
+    let auth = AuthConfig { bootstrap_token_file: Some(file), ..AuthConfig::default() };
+    Single::start_with_auth(&data, &private_host(), auth).await
 }
 
 /// What clients and operators may call.
@@ -43,7 +51,7 @@ pub(crate) fn methods() -> Vec<String> {
 /// What a stranger is told.
 pub(crate) async fn refusal() -> (ErrorReason, &'static str, Failure) {
     let data = tempfile::tempdir().expect("a folder");
-    let single = Single::start_for(data.path(), &private_host(), OnlyAlice).await;
+    let single = start(data.path()).await;
     let mut node = MetadataServiceClient::new(channel(&single.node.addresses().client));
     let status = node.lookup_topic(LookupTopicRequest::default()).await.expect_err("a stranger");
     let told = Failure::told_by(&status).expect("with a reason");
@@ -66,19 +74,24 @@ async fn ask(node: &Channel, path: &str, token: Option<&str>) -> Code {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_service_refuses_unauthenticated_callers() {
     let data = tempfile::tempdir().expect("a folder");
-    let single = Single::start_for(data.path(), &private_host(), OnlyAlice).await;
+    let single = start(data.path()).await;
     let address = format!("http://{}", single.node.addresses().client);
     let node = Endpoint::try_from(address).expect("an address").connect().await.expect("connected");
+    let [known, unknown] = [BOOTSTRAP, [2; 32]].map(|random| format!("Bearer {}", token_from(random)));
+    let lookup = "/meridian.v1.MetadataService/LookupTopic";
+    until("the node has confirmed its tokens", async || {
+        (ask(&node, lookup, Some(unknown.as_str())).await != Code::Unavailable).then_some(())
+    })
+    .await;
     let methods = methods();
     for path in &methods {
-        for token in [None, Some("Bearer bob")] {
+        for token in [None, Some("Bearer bob"), Some(unknown.as_str())] {
             assert_eq!(ask(&node, path, token).await, Code::Unauthenticated, "{path} with {token:?}");
         }
     }
     println!("{} methods refuse strangers", methods.len());
     assert!(methods.len() > 50, "{methods:?}");
-    let lookup = "/meridian.v1.MetadataService/LookupTopic";
-    assert_ne!(ask(&node, lookup, Some("Bearer alice")).await, Code::Unauthenticated);
+    assert_eq!(ask(&node, lookup, Some(known.as_str())).await, Code::InvalidArgument, "the topic is empty");
     assert_eq!(
         ask(&node, "/grpc.health.v1.Health/Check", None).await,
         Code::Ok,

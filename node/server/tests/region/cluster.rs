@@ -13,7 +13,6 @@ use meridian_config::{
 };
 use meridian_model::feature::FeatureLevel;
 use meridian_model::{GroupId, Incarnation};
-use meridian_net::authentication::Anonymous;
 use meridian_net::listen::TcpListen;
 use meridian_raft::Group;
 use meridian_raft::transport::{Dial, TcpDial};
@@ -263,7 +262,6 @@ impl Region {
             writer_thread: true,
             dial: self.dials.get(&node).cloned().unwrap_or_else(|| Arc::new(TcpDial)),
             listen: Arc::new(TcpListen),
-            authentication: Arc::new(Anonymous),
             clock: Arc::clone(&seat.clock) as _,
             incarnation: seat.incarnation,
             may_only_join: false,

@@ -6,9 +6,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use meridian_cluster::data_dir::DataDir;
-use meridian_config::{ClusterConfig, Config, ListenConfig, NodeConfig, SeedNodeConfig, StorageConfig};
+use meridian_config::{
+    AuthConfig, ClusterConfig, Config, ListenConfig, NodeConfig, SeedNodeConfig, StorageConfig,
+};
 use meridian_model::{Clock, NodeId, UnixMs};
-use meridian_net::authentication::{Anonymous, Authenticate};
 use meridian_sdk::{Client, ClientConfig, SystemClock};
 use meridian_server::{Node, NodeParts};
 use meridian_storage::RocksEngine;
@@ -79,16 +80,20 @@ fn config(data: &Path, host: &str) -> Config {
 impl Single {
     /// Starts the node on `data`, listening on the loopback address `host`.
     pub(crate) async fn start(data: &Path, host: &str) -> Self {
-        Self::start_for(data, host, Anonymous).await
+        Self::start_with(data, host, |_| {}).await
     }
 
-    /// The same, for whom `callers` knows.
-    pub(crate) async fn start_for(data: &Path, host: &str, callers: impl Authenticate) -> Self {
-        Self::start_with(data, host, |parts| parts.authentication = Arc::new(callers)).await
+    /// The same, with an `[auth]` section.
+    pub(crate) async fn start_with_auth(data: &Path, host: &str, auth: AuthConfig) -> Self {
+        Self::launch(data, Config { auth: Some(auth), ..config(data, host) }, |_| {}).await
     }
 
     /// The same, with parts that `change` replaces.
     pub(crate) async fn start_with(data: &Path, host: &str, change: impl FnOnce(&mut NodeParts)) -> Self {
+        Self::launch(data, config(data, host), change).await
+    }
+
+    async fn launch(data: &Path, config: Config, change: impl FnOnce(&mut NodeParts)) -> Self {
         let folder = DataDir::open(data, NODE, CLUSTER, || 1).expect("the folder opens");
         let engine = RocksEngine::open(&folder.engine(), &RocksOptions::default()).expect("the engine opens");
         DATABASES.with_borrow_mut(|open| open.extend(engine.closed().map(AwaitClose)));
@@ -98,7 +103,7 @@ impl Single {
         let mut parts =
             NodeParts { data_dir: None, ..NodeParts::on_disk(engine, &folder, Arc::new(WallClock)) };
         change(&mut parts);
-        let node = Node::start(config(data, host), parts).await.expect("the node starts");
+        let node = Box::pin(Node::start(config, parts)).await.expect("the node starts");
         let client = Client::new(ClientConfig::new([node.addresses().client.clone()])).expect("a client");
         Self { node, client, engine: alive, _folder: folder }
     }

@@ -72,6 +72,17 @@ const ALLOWED: &[Permission] = &[
         ],
     ),
     (
+        "meridian-quota",
+        &[
+            "meridian-cluster",
+            "meridian-control",
+            "meridian-model",
+            "meridian-proto",
+            "meridian-raft",
+            "meridian-replica",
+        ],
+    ),
+    (
         "meridian-publish",
         &[
             "meridian-api",
@@ -134,6 +145,7 @@ const ALLOWED: &[Permission] = &[
     (
         "meridian-server",
         &[
+            "meridian-access",
             "meridian-api",
             "meridian-cluster",
             "meridian-config",
@@ -144,11 +156,13 @@ const ALLOWED: &[Permission] = &[
             "meridian-geo-link",
             "meridian-geo-protocol",
             "meridian-geo-replicator",
+            "meridian-identity",
             "meridian-machine",
             "meridian-model",
             "meridian-net",
             "meridian-proto",
             "meridian-publish",
+            "meridian-quota",
             "meridian-raft",
             "meridian-replica",
             "meridian-storage",
