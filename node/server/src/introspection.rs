@@ -37,6 +37,8 @@ pub(crate) async fn report_health(reporter: HealthReporter, control: Arc<Control
                 "meridian.admin.v1.AdminService",
                 "meridian.admin.v1.SubscriptionService",
                 "meridian.admin.v1.GeoAdminService",
+                "meridian.admin.v1.AccessService",
+                "meridian.admin.v1.QuotaService",
             ] {
                 reporter.set_service_status(service, status).await;
             }

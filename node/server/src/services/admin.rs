@@ -1,16 +1,21 @@
 //! `AdminService`: manages a region's metadata and reports the state of its cluster.
 
+mod access;
 mod geo;
 mod paging;
 mod policies;
+mod quotas;
 mod status;
 mod subscriptions;
 mod topics;
 mod upgrade;
+mod visibility;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_access::Caller;
 use meridian_cluster::control_plane::{Changed, ControlPlane};
 use meridian_cluster::failures::of_control;
 use meridian_cluster::probe::Prober;
@@ -24,8 +29,11 @@ use meridian_proto::admin::admin_service_server::AdminService;
 use meridian_proto::v1::{ErrorReason, Failure};
 use tonic::{Request, Response, Status};
 
+pub(crate) use self::access::AccessAdmin;
 pub(crate) use self::geo::GeoAdmin;
+pub(crate) use self::quotas::QuotaAdmin;
 pub(crate) use self::subscriptions::Subscriptions;
+use self::visibility::Visibility;
 
 /// How long a change or a linearizable read of the control state may take.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -92,6 +100,12 @@ fn page(mut names: Vec<String>, size: u32, token: &str) -> (Vec<String>, String)
     (names, next)
 }
 
+/// Like [`page`], for items that are sorted by a key.
+fn page_of<T>(mut items: BTreeMap<String, T>, size: u32, token: &str) -> (Vec<T>, String) {
+    let (keys, next) = page(items.keys().cloned().collect(), size, token);
+    (keys.iter().filter_map(|key| items.remove(key)).collect(), next)
+}
+
 #[tonic::async_trait]
 impl AdminService for Admin {
     async fn create_tenant(
@@ -116,8 +130,12 @@ impl AdminService for Admin {
         &self,
         request: Request<pb::ListTenantsRequest>,
     ) -> Result<Response<pb::ListTenantsResponse>, Status> {
-        let request = request.into_inner();
-        let looked = self.look_now(|machine| machine.tenants().map(|tenant| tenant.name.clone()).collect());
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let looked = self.look_now(|machine| {
+            let mut visible = Visibility::new(&caller, machine);
+            let listed = machine.tenants().filter(|tenant| visible.sees(&[tenant.name.as_str()]));
+            listed.map(|tenant| tenant.name.clone()).collect()
+        });
         let (names, control_index) = looked.await?;
         let (tenants, next_page_token) = page(names, request.page_size, &request.page_token);
         Ok(Response::new(pb::ListTenantsResponse { tenants, next_page_token, control_index }))
@@ -147,10 +165,14 @@ impl AdminService for Admin {
         &self,
         request: Request<pb::ListNamespacesRequest>,
     ) -> Result<Response<pb::ListNamespacesResponse>, Status> {
-        let request = request.into_inner();
+        let (caller, request) = (Caller::of(&request), request.into_inner());
         let tenant = or_default(request.tenant);
-        let names = |machine: &ControlMachine| machine.namespaces(&tenant).map(|n| n.name.clone()).collect();
-        let (names, control_index) = self.look_now(names).await?;
+        let looked = self.look_now(|machine| {
+            let mut visible = Visibility::new(&caller, machine);
+            let names = machine.namespaces(&tenant).map(|namespace| namespace.name.clone());
+            names.filter(|name| visible.sees(&[tenant.as_str(), name.as_str()])).collect()
+        });
+        let (names, control_index) = looked.await?;
         let (namespaces, next_page_token) = page(names, request.page_size, &request.page_token);
         Ok(Response::new(pb::ListNamespacesResponse { namespaces, next_page_token, control_index }))
     }
@@ -189,7 +211,8 @@ impl AdminService for Admin {
         &self,
         request: Request<pb::ListTopicsRequest>,
     ) -> Result<Response<pb::ListTopicsResponse>, Status> {
-        Ok(Response::new(paging::topics(self.list(request.into_inner()).await?)))
+        let caller = Caller::of(&request);
+        Ok(Response::new(paging::topics(self.list(&caller, request.into_inner()).await?)))
     }
 
     async fn update_topic(
@@ -241,8 +264,8 @@ impl AdminService for Admin {
         &self,
         request: Request<pb::GetClusterRequest>,
     ) -> Result<Response<pb::GetClusterResponse>, Status> {
-        let request = request.into_inner();
-        Ok(Response::new(paging::cluster(self.status(request.groups), &request.page_token)))
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        Ok(Response::new(paging::cluster(self.status(&caller, request.groups), &request.page_token)))
     }
 
     async fn get_upgrade_status(

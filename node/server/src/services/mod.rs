@@ -7,7 +7,7 @@ mod peer;
 mod read;
 mod regions;
 
-pub(crate) use admin::{Admin, GeoAdmin, Subscriptions};
+pub(crate) use admin::{AccessAdmin, Admin, GeoAdmin, QuotaAdmin, Subscriptions};
 pub(crate) use metadata::Metadata;
 pub(crate) use peer::Peer;
 pub(crate) use read::Read;

@@ -6,6 +6,7 @@
 
 mod filled;
 mod seeds;
+mod tenancy;
 
 use std::fmt::Debug;
 
@@ -112,11 +113,14 @@ const OF_OPERATORS: &[Kind] = plain!(admin, "meridian.admin.v1":
     SettleOrphanedTopicRequest,
     CompareLogsRequest,
     ScrubLogRequest,
+    ListTokensRequest,
+    RevokeTokenRequest,
+    GetCallerRequest,
 );
 
 /// What the first byte of an input chooses.
 pub(super) fn kinds() -> impl Iterator<Item = &'static Kind> + Clone {
-    MEANT.iter().chain(OF_CLIENTS).chain(OF_OPERATORS)
+    MEANT.iter().chain(OF_CLIENTS).chain(OF_OPERATORS).chain(tenancy::KINDS)
 }
 
 /// The input is the kind of a message, then the message.

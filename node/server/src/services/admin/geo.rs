@@ -7,6 +7,7 @@ mod namespaces;
 mod routes;
 mod status;
 
+use meridian_access::Caller;
 use meridian_geo_replicator::{ActiveLinks, Auditor};
 use meridian_model::{Region, RegionSet, limits};
 use meridian_proto::admin as pb;
@@ -125,7 +126,8 @@ impl GeoAdminService for GeoAdmin {
         &self,
         request: Request<pb::ListHomesRequest>,
     ) -> Result<Response<pb::ListHomesResponse>, Status> {
-        Ok(Response::new(paging::homes(self.homes().await?, &request.get_ref().page_token)))
+        let caller = Caller::of(&request);
+        Ok(Response::new(paging::homes(self.homes(&caller).await?, &request.get_ref().page_token)))
     }
 
     async fn move_home(

@@ -1,16 +1,40 @@
 //! The state of the cluster as this node sees it.
 
-use meridian_control::NodeState;
+use std::collections::BTreeMap;
+
+use meridian_access::Caller;
 use meridian_control::balance::PartitionPlacement;
+use meridian_control::{ControlMachine, NodeState};
 use meridian_model::{GroupId, NodeId, ReplicaId};
 use meridian_proto::admin as pb;
 use meridian_raft::Group;
 
 use super::Admin;
+use super::visibility::Visibility;
+
+/// The nodes that hold a replica of each partition that a caller sees.
+type VisibleGroups = BTreeMap<GroupId, Vec<NodeId>>;
 
 impl Admin {
-    /// The state of the cluster, from local information only. Never waits for another node.
-    pub(super) fn status(&self, groups: bool) -> pb::GetClusterResponse {
+    /// The state of the cluster, from local information only. Never waits for another node. For a caller that is not a
+    /// cluster administrator, the groups and the nodes' counts cover only the partitions that it sees.
+    pub(super) fn status(&self, caller: &Caller, groups: bool) -> pb::GetClusterResponse {
+        let visible = self.control.with_state(|machine| visible_groups(caller, machine));
+        // Until this node has the control state, it knows of no grant.
+        let visible = visible.unwrap_or_else(|| visible_groups(caller, &ControlMachine::new()));
+        let mut status = self.whole_status(groups);
+        let Some(visible) = visible else { return status };
+        status.groups.retain(|group| visible.contains_key(&GroupId(group.group)));
+        for node in &mut status.nodes {
+            let id = NodeId(node.node);
+            node.copies = visible.values().filter(|nodes| nodes.contains(&id)).count() as u64;
+            node.leads = visible.keys().filter(|group| self.leads(**group) == Some(id)).count() as u64;
+            node.moving = 0;
+        }
+        status
+    }
+
+    fn whole_status(&self, groups: bool) -> pb::GetClusterResponse {
         let clocks = &self.routing.clocks;
         let own = self.routing.own;
         let known = self.control.with_state(|machine| {
@@ -106,6 +130,19 @@ impl Admin {
             learner_lags,
         }
     }
+}
+
+/// `None` for a cluster administrator, who sees every group.
+fn visible_groups(caller: &Caller, machine: &ControlMachine) -> Option<VisibleGroups> {
+    if caller.is_cluster_administrator(machine) {
+        return None;
+    }
+    let mut visible = Visibility::new(caller, machine);
+    let topics = machine.topics().filter(|topic| visible.sees_topic(&topic.name));
+    let groups = topics.flat_map(|topic| &topic.partitions).map(|placement| {
+        (placement.group, placement.replicas.iter().map(|replica| replica.node).collect::<Vec<_>>())
+    });
+    Some(groups.collect())
 }
 
 fn node_state_to_wire(state: NodeState) -> pb::NodeDuty {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use meridian_access::Caller;
 use meridian_cluster::resource::Resource;
 use meridian_consume::cursors::{PartitionCursors, begin_at};
 use meridian_consume::settings::{
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::topics::missing;
+use super::visibility::Visibility;
 use super::{Admin, page};
 
 /// How long a call waits for partitions to apply a change before it reports them as pending.
@@ -109,13 +111,18 @@ impl Subscriptions {
 
     async fn list(
         &self,
+        caller: &Caller,
         request: pb::ListSubscriptionsRequest,
     ) -> Result<pb::ListSubscriptionsResponse, Failure> {
         let topic = topic_name(&request.topic)?;
         let looking = self.admin.look_now(|machine| {
             let is_shared = |known: &Subscription| machine.subscription_birth(&topic, &known.name).is_some();
             let to_wire = |known: &Subscription| to_wire(known, is_shared(known));
-            machine.topic(&topic).map(|_| machine.subscriptions_of(&topic).map(to_wire).collect::<Vec<_>>())
+            let mut visible = Visibility::new(caller, machine);
+            let listed = machine.subscriptions_of(&topic).filter(|known| {
+                visible.sees(&[topic.tenant(), topic.namespace(), topic.topic(), known.name.as_str()])
+            });
+            machine.topic(&topic).map(|_| listed.map(to_wire).collect::<Vec<_>>())
         });
         let (found, control_index) = looking.await?;
         let found = found.ok_or_else(|| missing(&topic).with("control_index", control_index))?;
@@ -321,7 +328,8 @@ impl SubscriptionService for Subscriptions {
         request: Request<pb::ListSubscriptionsRequest>,
     ) -> Result<Response<pb::ListSubscriptionsResponse>, Status> {
         let resource = Resource::topic(&request.get_ref().topic);
-        resource.respond(self.list(request.into_inner()).await)
+        let caller = Caller::of(&request);
+        resource.respond(self.list(&caller, request.into_inner()).await)
     }
 
     async fn update_subscription(

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use meridian_access::Caller;
+use meridian_cluster::control_plane::Changed;
 use meridian_cluster::routing::Leader;
 use meridian_control::{ControlChange, ControlMachine};
 use meridian_model::limits::{DELAY_MS_MAX, NAME_BYTES_MAX};
@@ -13,7 +15,8 @@ use meridian_proto::requests::{self, topic_name};
 use meridian_proto::v1::{ErrorReason, Failure};
 use tokio::time::Instant;
 
-use super::{Admin, or_default, page};
+use super::visibility::Visibility;
+use super::{Admin, or_default, page_of};
 
 /// How long a call waits for partitions to elect leaders or apply a change before it reports them as pending.
 const LEADERS_MAX: Duration = Duration::from_secs(10);
@@ -21,6 +24,8 @@ const LEADERS_MAX: Duration = Duration::from_secs(10);
 const NODES_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const REPLICATION_DEFAULT: u32 = 3;
+/// How often an update of the delivery policy alone is tried while other changes of the topic overtake it.
+const UPDATE_ATTEMPTS_MAX: u32 = 5;
 
 /// Suffix of the request id for the second step of a creation, which sets the delivery policy. A retry repeats both
 /// steps, and each is deduplicated by its own id.
@@ -145,22 +150,23 @@ impl Admin {
 
     pub(super) async fn list(
         &self,
+        caller: &Caller,
         request: pb::ListTopicsRequest,
     ) -> Result<pb::ListTopicsResponse, Failure> {
         let tenant = or_default(request.tenant);
         let looking = self.look_now(|machine| {
+            let mut visible = Visibility::new(caller, machine);
             let fits = |topic: &&Topic| {
                 topic.name.tenant() == tenant
                     && (request.namespace.is_empty() || topic.name.namespace() == request.namespace)
+                    && visible.sees_topic(&topic.name)
             };
             let found = machine.topics().filter(fits).filter_map(|topic| TopicView::of(machine, &topic.name));
             found.map(|view| (view.topic.name.resource(), view)).collect::<BTreeMap<_, _>>()
         });
         let (found, control_index) = looking.await?;
-        let names = found.keys().cloned().collect();
-        let (names, next_page_token) = page(names, request.page_size, &request.page_token);
-        let topics = names.iter().filter_map(|name| found.get(name));
-        let topics = topics.map(|view| self.topic_to_wire(view)).collect();
+        let (views, next_page_token) = page_of(found, request.page_size, &request.page_token);
+        let topics = views.iter().map(|view| self.topic_to_wire(view)).collect();
         Ok(pb::ListTopicsResponse { topics, next_page_token, control_index })
     }
 
@@ -171,27 +177,53 @@ impl Admin {
         let name = topic_name(&request.topic)?;
         let expected_version = requests::expected_version(&request.etag)?;
         let request_id = request.request_id;
-        let change = match request.delivery {
-            None => ControlChange::UpdateTopic {
-                name: name.clone(),
-                retention: requests::retention(request.retention),
-                expected_version,
-                request_id,
-            },
-            Some(delivery) => {
-                let before = self.with_state(|machine| machine.topic(&name).map(|topic| topic.retention))?;
-                let retention = match request.retention {
-                    None => before.unwrap_or_default(),
-                    given => requests::retention(given),
-                };
-                let (name, delivery) = (name.clone(), requests::delivery(Some(delivery)));
-                ControlChange::ConfigureTopic { name, retention, delivery, expected_version, request_id }
-            }
+        let (retention, delivery) =
+            (requests::retention(request.retention), requests::delivery(request.delivery));
+        let changed = if request.delivery.is_none() {
+            let name = name.clone();
+            self.change(ControlChange::UpdateTopic { name, retention, expected_version, request_id }).await?
+        } else if request.retention.is_none() {
+            self.update_delivery(&name, delivery, expected_version, &request_id).await?
+        } else {
+            let name = name.clone();
+            let change =
+                ControlChange::ConfigureTopic { name, retention, delivery, expected_version, request_id };
+            self.change(change).await?
         };
-        let changed = self.change(change).await?;
         let pending_partitions = self.await_policy(&name, changed.index).await;
         let topic = Some(self.changed_topic(&name)?);
         Ok(pb::UpdateTopicResponse { topic, control_index: changed.index, pending_partitions })
+    }
+
+    /// Changes the delivery policy and keeps the retention. The command sets both, so it is conditional on the version
+    /// whose retention it carries. Without an `etag` from the caller, a conflict leads to another attempt.
+    async fn update_delivery(
+        &self,
+        name: &TopicName,
+        delivery: DeliveryPolicy,
+        etag: Option<u64>,
+        first_id: &str,
+    ) -> Result<Changed, Failure> {
+        let (mut attempt, mut request_id) = (1, first_id.to_owned());
+        loop {
+            let looking =
+                self.look_now(|machine| machine.topic(name).map(|topic| (topic.retention, topic.version)));
+            let (retention, version) = looking.await?.0.unwrap_or_default();
+            let (name, expected_version) = (name.clone(), etag.or(Some(version)));
+            let change =
+                ControlChange::ConfigureTopic { name, retention, delivery, expected_version, request_id };
+            let outcome = self.change(change).await;
+            // A refusal is remembered under its request id, so each attempt has its own, which a retry repeats.
+            attempt += 1;
+            request_id = if first_id.is_empty() { String::new() } else { format!("{first_id}+{attempt}") };
+            let is_conflict =
+                outcome.as_ref().is_err_and(|failure| failure.reason() == ErrorReason::Conflict);
+            let may_repeat =
+                etag.is_none() && attempt <= UPDATE_ATTEMPTS_MAX && request_id.len() <= NAME_BYTES_MAX;
+            if !(is_conflict && may_repeat) {
+                return outcome;
+            }
+        }
     }
 
     /// Waits until the partitions with a local replica have applied the change. Returns those that have not at the

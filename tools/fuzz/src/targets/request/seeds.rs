@@ -9,7 +9,7 @@ use meridian_proto::v1::{
 use prost::Message;
 
 use super::filled::Filler;
-use super::kinds;
+use super::{kinds, tenancy};
 use crate::targets::batch;
 
 /// Kinds whose names and batches must make sense: they come first. Of the others any content does.
@@ -55,8 +55,11 @@ pub(in crate::targets) fn seeds() -> Vec<Vec<u8>> {
     let filler = Filler::new();
     let filled = kinds()
         .zip(0..)
+        .take(kinds().count() - tenancy::KINDS.len())
         .skip(WITH_MEANING)
         .flat_map(|((name, _), kind)| filler.each(name).into_iter().map(move |message| (kind, message)));
     seeds.extend(filled);
+    let first = (kinds().count() - tenancy::KINDS.len()) as u8;
+    seeds.extend(tenancy::seeds().into_iter().map(|(kind, message)| (first + kind, message)));
     seeds.into_iter().map(|(kind, message)| [vec![kind], message].concat()).collect()
 }

@@ -1,19 +1,23 @@
 //! Lists, moves and promotes the home regions of tenants, and resolves orphaned topics.
 
+use meridian_access::Caller;
 use meridian_control::{ControlChange, ControlMachine, HomeAction, TenantHome};
+use meridian_model::access::Resource;
 use meridian_model::feature::Feature;
 use meridian_proto::admin as pb;
 use meridian_proto::requests::topic_name;
 use meridian_proto::v1::{ErrorReason, Failure};
 
 use super::super::or_default;
+use super::super::visibility::Visibility;
 use super::{GeoAdmin, region};
 
 impl GeoAdmin {
-    pub(super) async fn homes(&self) -> Result<pb::ListHomesResponse, Failure> {
+    pub(super) async fn homes(&self, caller: &Caller) -> Result<pb::ListHomesResponse, Failure> {
         let looking = self.admin.look_now(|machine| {
             let region = machine.region().map(ToString::to_string).unwrap_or_default();
-            (region, machine.homes().map(|home| to_wire(machine, home)).collect())
+            let mut visible = Visibility::new(caller, machine);
+            (region, machine.homes().filter_map(|home| visible_part(machine, home, &mut visible)).collect())
         });
         let ((region, homes), control_index) = looking.await?;
         Ok(pb::ListHomesResponse { region, homes, control_index, next_page_token: String::new() })
@@ -70,6 +74,22 @@ impl GeoAdmin {
         let changed = self.admin.change(ControlChange::SettleOrphan { topic, adopt, request_id }).await?;
         Ok(pb::SettleOrphanedTopicResponse { control_index: changed.index })
     }
+}
+
+/// A home as a caller sees it, or `None` if the caller has no grant in its tenant.
+fn visible_part(
+    machine: &ControlMachine,
+    known: &TenantHome,
+    visible: &mut Visibility<'_>,
+) -> Option<pb::TenantHome> {
+    let tenant = [known.tenant.as_str()];
+    let mut home = visible.sees(&tenant).then(|| to_wire(machine, known))?;
+    if !Resource::new(&tenant).is_ok_and(|tenant| visible.sees_all_of(&tenant)) {
+        // A misfit can name any namespace or topic of the tenant.
+        home.misfits.clear();
+        home.orphaned_topics.retain(|name| topic_name(name).is_ok_and(|topic| visible.sees_topic(&topic)));
+    }
+    Some(home)
 }
 
 fn to_wire(machine: &ControlMachine, known: &TenantHome) -> pb::TenantHome {
