@@ -220,7 +220,7 @@ impl Fixture {
         let (mut stored, mut failure) = (0, None);
         while let Some(answer) = answers.message().await.expect("the stream goes on") {
             match answer.response.expect("an answer") {
-                Answer::Opened(_) => {}
+                Answer::Opened(_) | Answer::Throttled(_) => {}
                 Answer::Ack(_) => stored += 1,
                 Answer::Failure(told) => {
                     let told = told.failure.expect("one");
@@ -251,6 +251,7 @@ async fn every_documented_error_reason_is_produced() {
     told.extend(crate::links::refusals(&scene.region).await);
     told.extend(crate::replicated_subscriptions::refusals().await);
     told.push(crate::authentication::refusal().await);
+    told.extend(crate::tenants::refusals().await);
     told.push(crate::wrong_cluster::refusal(&scene.region).await);
     told.extend(without_quorum(scene).await);
 

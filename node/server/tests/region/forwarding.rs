@@ -72,6 +72,7 @@ async fn stream(
     {
         match answer.response.expect("an answer") {
             Answer::Opened(opened) => assert!(opened.credit_bytes > 0),
+            Answer::Throttled(notice) => panic!("throttled without a quota: {notice:?}"),
             Answer::Ack(ack) => found.push((ack.correlation, Ok(ack.ack.expect("an ack")))),
             Answer::Failure(failure) => {
                 found.push((failure.correlation, Err(failure.failure.expect("a failure"))));

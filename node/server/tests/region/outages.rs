@@ -50,7 +50,7 @@ async fn stream_one(address: &str, sender: &Sender, topic: &str, first: u64) -> 
     loop {
         let answer = tokio::time::timeout(crate::producer::HANG, answers.message()).await.expect("no hang");
         match answer.expect("the stream goes on").expect("an answer").response.expect("an answer") {
-            Answer::Opened(_) => {}
+            Answer::Opened(_) | Answer::Throttled(_) => {}
             Answer::Ack(_) => return Ok(()),
             Answer::Failure(failure) => return Err(failure.failure.expect("a failure")),
         }
