@@ -73,12 +73,13 @@ impl Shared {
         let mut unreachable = 0;
         loop {
             let address = next.take().unwrap_or_else(|| self.channels.any_node());
+            let token_version = self.channels.token_version();
             let error = match self
                 .attempt(&address, deadline.min(Instant::now() + call.attempt_timeout), &attempt)
                 .await
             {
                 Ok(response) => return Ok(response),
-                Err(error) => error,
+                Err(error) => self.channels.retry_if_rotated(error, token_version),
             };
             let known = self.channels.all().len();
             unreachable = if matches!(error, Error::Connect { .. }) { unreachable + 1 } else { 0 };

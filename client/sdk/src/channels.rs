@@ -10,10 +10,14 @@ use meridian_proto::v1::metadata_service_client::MetadataServiceClient;
 use meridian_proto::v1::{ErrorReason, Failure, LookupTopicRequest};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tonic::Code;
+use tonic::codegen::http::HeaderMap;
+use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 
 use crate::Error;
+use crate::auth_token::Credential;
 use crate::cluster_identity::{ClusterIdentity, Fingerprint};
 use crate::connector::Connector;
 use crate::node_channel::NodeChannel;
@@ -30,6 +34,7 @@ pub(crate) struct Channels {
     connector: Arc<dyn Connector>,
     attempt_timeout: Duration,
     cluster: Arc<ClusterIdentity>,
+    credential: Option<Credential>,
     state: Arc<Mutex<State>>,
 }
 
@@ -48,14 +53,36 @@ impl Channels {
         connector: Arc<dyn Connector>,
         attempt_timeout: Duration,
         cluster: Option<ClusterId>,
+        credential: Option<Credential>,
     ) -> Self {
         let state = State { bootstrap, ..State::default() };
         let cluster = Arc::new(ClusterIdentity::of(cluster));
-        Self { connector, attempt_timeout, cluster, state: Arc::new(Mutex::new(state)) }
+        Self { connector, attempt_timeout, cluster, credential, state: Arc::new(Mutex::new(state)) }
     }
 
     pub(crate) fn cluster(&self) -> &ClusterIdentity {
         &self.cluster
+    }
+
+    pub(crate) fn credential(&self) -> Option<&Credential> {
+        self.credential.as_ref()
+    }
+
+    /// Identifies the token that a call made now would carry, for [`Channels::retry_if_rotated`].
+    pub(crate) fn token_version(&self) -> u64 {
+        self.credential.as_ref().map_or(0, Credential::version)
+    }
+
+    /// Makes an `UNAUTHENTICATED` error retryable if the token file has changed since `version`. Each new token thus
+    /// gets one retry.
+    pub(crate) fn retry_if_rotated(&self, mut error: Error, version: u64) -> Error {
+        if let Error::Refused(refused) = &mut error
+            && refused.reason == ErrorReason::Unauthenticated
+            && self.credential.as_ref().is_some_and(|credential| credential.is_newer_than(version))
+        {
+            refused.retryable = true;
+        }
+        error
     }
 
     /// Returns a pool with the same addresses and its own connections.
@@ -100,7 +127,10 @@ impl Channels {
     /// Checks that an advertised address leads to this client's cluster. A node that is too old to check cluster ids in
     /// requests would serve any client, so a lookup is the first request.
     async fn verify(&self, address: &str, channel: Channel, fingerprint: Fingerprint) -> Result<(), Error> {
-        let request = LookupTopicRequest { topic: fingerprint.topic.clone() };
+        let mut headers = HeaderMap::new();
+        headers.extend(self.credential.as_ref().map(|credential| (AUTHORIZATION, credential.header())));
+        let mut request = tonic::Request::new(LookupTopicRequest { topic: fingerprint.topic.clone() });
+        *request.metadata_mut() = MetadataMap::from_headers(headers);
         let answer = MetadataServiceClient::new(channel).lookup_topic(request).await;
         let metadata: &MetadataMap = match &answer {
             Ok(response) => response.metadata(),
@@ -115,7 +145,11 @@ impl Channels {
         }
         let log = match answer {
             Ok(response) => response.into_inner().partitions.into_iter().next().map(|first| first.log_id),
-            Err(status) if status.code() == tonic::Code::NotFound => None,
+            Err(status) if status.code() == Code::NotFound => None,
+            // A node that checks permissions also checks cluster ids, and the call itself reports the denial.
+            Err(status) if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => {
+                return Ok(());
+            }
             Err(status) => return Err(unreachable(address, status.message())),
         };
         if log.is_some_and(|log| *log == fingerprint.log.0) {

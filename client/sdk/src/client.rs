@@ -5,13 +5,14 @@ use std::sync::Arc;
 use meridian_model::ClusterId;
 
 use crate::admin::Admin;
+use crate::auth_token::Credential;
 use crate::channels::Channels;
 use crate::consumer::ConsumerBuilder;
 use crate::metadata::{Metadata, TopicRoute};
 use crate::producer::ProducerBuilder;
 use crate::random::Random;
 use crate::reader::ReaderBuilder;
-use crate::{ClientConfig, Error, address};
+use crate::{AuthToken, ClientConfig, Error, address};
 
 /// A client of one cluster. It is cheap to clone and clones share connections, so one per process is enough.
 ///
@@ -37,21 +38,35 @@ impl Client {
     ///
     /// [`Error::Invalid`] if the server list is empty or an address is malformed.
     pub fn new(config: ClientConfig) -> Result<Self, Error> {
-        Self::of_cluster(config, None)
+        Self::of_cluster(config, None, None)
     }
 
-    /// Creates a client of a single node, with the settings and cluster id of `shared` and nothing else in common.
+    /// Like [`Client::new`], for a client that sends `token` with every call.
+    ///
+    /// # Errors
+    ///
+    /// Also [`Error::Invalid`] if the token is empty or malformed, or its file cannot be read.
+    pub fn new_with_token(config: ClientConfig, token: AuthToken) -> Result<Self, Error> {
+        Self::of_cluster(config, None, Some(Credential::load(token)?))
+    }
+
+    /// Creates a client of a single node, with the settings, token and cluster id of `shared`.
     pub(crate) fn of_node(shared: &Shared, server: &str) -> Result<Self, Error> {
         let config = ClientConfig { servers: vec![server.to_string()], ..shared.config.clone() };
-        Self::of_cluster(config, shared.channels.cluster().id())
+        Self::of_cluster(config, shared.channels.cluster().id(), shared.channels.credential().cloned())
     }
 
-    fn of_cluster(config: ClientConfig, cluster: Option<ClusterId>) -> Result<Self, Error> {
+    fn of_cluster(
+        config: ClientConfig,
+        cluster: Option<ClusterId>,
+        credential: Option<Credential>,
+    ) -> Result<Self, Error> {
         let bootstrap = config.servers.iter().map(|s| address::parse(s)).collect::<Result<Vec<_>, _>>()?;
         if bootstrap.is_empty() {
             return Err(Error::invalid("server", "at least one node is required, as host:port"));
         }
-        let channels = Channels::new(bootstrap, config.connector.clone(), config.attempt_timeout, cluster);
+        let channels =
+            Channels::new(bootstrap, config.connector.clone(), config.attempt_timeout, cluster, credential);
         let random = Random::new(config.seed);
         let shared = Shared { config, channels, metadata: Metadata::default(), random };
         Ok(Self { shared: Arc::new(shared) })
@@ -63,12 +78,25 @@ impl Client {
     ///
     /// [`Error::Connect`] if no server is reachable, or an error of [`Client::new`].
     pub async fn connect(config: ClientConfig) -> Result<Self, Error> {
-        let client = Self::new(config)?;
-        let channels = &client.shared.channels;
+        Self::new(config)?.connected().await
+    }
+
+    /// Like [`Client::connect`], for a client that sends `token` with every call. A node first sees the token in a
+    /// call, so this succeeds even if the token will be rejected; [`Admin::caller`] checks it.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Connect`] if no server is reachable, or an error of [`Client::new_with_token`].
+    pub async fn connect_with_token(config: ClientConfig, token: AuthToken) -> Result<Self, Error> {
+        Self::new_with_token(config, token)?.connected().await
+    }
+
+    async fn connected(self) -> Result<Self, Error> {
+        let channels = &self.shared.channels;
         let mut why = String::new();
         for address in channels.all() {
             match channels.get(&address).await {
-                Ok(_) => return Ok(client),
+                Ok(_) => return Ok(self),
                 Err(Error::Connect { why: met, .. }) => why = met,
                 Err(other) => return Err(other),
             }

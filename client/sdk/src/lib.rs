@@ -54,6 +54,14 @@
 //! Connections are plaintext by default. For TLS 1.3, with or without a client certificate, pass a [`ClientTls`] to
 //! [`ClientConfig::with_tls`].
 //!
+//! # Authentication and quotas
+//!
+//! A cluster that requires authentication identifies the client by its certificate, or by the [`AuthToken`] passed to
+//! [`Client::connect_with_token`]. `UNAUTHENTICATED`, `PERMISSION_DENIED` and `QUOTA_EXCEEDED` are not retried.
+//!
+//! A rate quota slows a client and fails nothing: [`Producer::send`] waits for room in the buffer, and
+//! [`Producer::throttled`] names the quota. [`Admin`] manages tokens, grants and quotas.
+//!
 //! # Simulation
 //!
 //! Timers use [`tokio::time`], connections come from a [`Connector`], and randomness comes from [`ClientConfig::seed`],
@@ -62,6 +70,7 @@
 
 mod address;
 pub mod admin;
+mod auth_token;
 mod backoff;
 mod call;
 mod channels;
@@ -83,7 +92,8 @@ pub mod regional;
 mod regions;
 mod tls;
 
-pub use admin::Admin;
+pub use admin::{Action, Admin, QuotaChanges, QuotaKind, QuotaScope, QuotaSource};
+pub use auth_token::AuthToken;
 pub use client::Client;
 pub use config::{ClientConfig, SystemClock};
 pub use connector::{ConnectError, Connector, TcpConnector, default_endpoint};
@@ -93,7 +103,7 @@ pub use log::LogInfo;
 pub use metadata::{PartitionRoute, TopicRoute};
 pub use once::PublishedOnce;
 pub use peek::Peeked;
-pub use producer::{Delivery, OneWay, Producer, ProducerBuilder, Receipt};
+pub use producer::{Delivery, OneWay, Producer, ProducerBuilder, Receipt, Throttled};
 pub use reader::{BatchItem, BatchReader, Item, Reader, ReaderBuilder, Record, Start};
 pub use regions::{CausalToken, Reach, Reached};
 pub use tls::{ClientCertificate, ClientTls};

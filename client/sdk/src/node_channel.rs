@@ -1,4 +1,4 @@
-//! A channel to one node that names the client's cluster in every request and checks it in every response.
+//! A channel to one node that adds the client's token and cluster to every request and checks the cluster of responses.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -7,6 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_proto::cluster_id;
 use tonic::body::Body;
+use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::http::{Request, Response};
 use tonic::transport::Channel;
 use tower::Service;
@@ -39,6 +40,9 @@ impl Service<Request<Body>> for NodeChannel {
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         if let Some(cluster) = self.channels.cluster().id() {
             cluster_id::set(request.headers_mut(), cluster);
+        }
+        if let Some(credential) = self.channels.credential() {
+            request.headers_mut().insert(AUTHORIZATION, credential.header());
         }
         let (address, channels) = (Arc::clone(&self.address), self.channels.clone());
         let check = move |response: Response<Body>| {

@@ -1,15 +1,23 @@
 //! Publishes messages in a single call, without a producer.
 
+use std::time::Duration;
+
 use futures::FutureExt;
 use meridian_model::{Message, MessageId, Offset, Times, UnixMs, hash, limits};
 use meridian_proto::v1::plain_messages::{Deliver, Expire};
 use meridian_proto::v1::publish_request::Payload;
 use meridian_proto::v1::publish_service_client::PublishServiceClient;
 use meridian_proto::v1::{PlainMessage, PlainMessages, PublishRequest};
+use tokio::time::Instant;
 
 use crate::call::{Call, Repeat};
 use crate::metadata::log_id;
 use crate::{Client, Error};
+
+/// The longest timeout that the node is told. gRPC cannot express every `Duration`.
+const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3_600);
+/// Added to the timeout that the node is told, so that the attempt's own timer fires first.
+const TIMEOUT_MARGIN: Duration = Duration::from_millis(10);
 
 /// Where [`Client::publish_once`] stored its messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,8 +79,12 @@ impl Client {
         };
         let first = leader.filter(|address| !self.shared.channels.is_suspect(address));
         let call = Call { repeat: Repeat::Unsafe, ..self.shared.usual(&what, first) };
+        let (deadline, attempt_timeout) = (Instant::now() + call.timeout, call.attempt_timeout);
         let response = self.shared.call_as(call, |channel| {
-            let request = request.clone();
+            let mut request = tonic::Request::new(request.clone());
+            // A node that cannot fit the batch into a rate quota in this time refuses it, which is safe to retry.
+            let left = deadline.saturating_duration_since(Instant::now());
+            request.set_timeout(left.min(attempt_timeout).min(TIMEOUT_MAX) + TIMEOUT_MARGIN);
             async move { PublishServiceClient::new(channel).publish(request).await }.boxed()
         });
         let ack =

@@ -599,6 +599,13 @@ pub struct OpenProducerResponse {
     /// is 0.
     #[prost(uint64, tag = "3")]
     pub opened_at_ms: u64,
+    /// The lowest `publish-bytes` quota that applies to the topic, per second. A batch waits until the quota covers all
+    /// of it, so a client should keep its batches well below this.
+    #[prost(uint64, optional, tag = "4")]
+    pub publish_bytes_limit: ::core::option::Option<u64>,
+    /// Likewise for `publish-messages`.
+    #[prost(uint64, optional, tag = "5")]
+    pub publish_messages_limit: ::core::option::Option<u64>,
 }
 /// A message that the node encodes into a batch for the client. Key, properties and body together are limited to
 /// 1 MiB.

@@ -1,8 +1,9 @@
-//! Administers tenants, namespaces, topics, subscriptions, nodes, upgrades and geo-replication.
+//! Administers tenants, permissions, quotas, namespaces, topics, subscriptions, nodes, upgrades and geo-replication.
 //!
 //! Start with [`Admin`]. Many calls return a *control index*: the Raft index of the change in the control group, which
 //! holds the cluster's metadata.
 
+mod access;
 mod audit;
 mod cluster;
 mod failover;
@@ -13,8 +14,10 @@ mod home;
 mod node;
 mod paged;
 mod policy;
+mod quota;
 mod subscription;
 mod subscription_types;
+mod tenancy_enums;
 mod tenant;
 mod topic;
 mod types;
@@ -25,6 +28,7 @@ use std::sync::Arc;
 use meridian_model::limits;
 use meridian_proto::admin::admin_service_client::AdminServiceClient;
 
+pub use access::{CallerInfo, CreatedToken, GrantInfo, TokenInfo};
 pub use audit::{ComparedLog, ScrubbedPart};
 pub use failover::{FailedOver, LostTail};
 pub use geo_status::{GeoStatus, HeardLog, LinkLevels, LinkedLog, NodeLink, NodeLinks};
@@ -34,10 +38,12 @@ pub use geo_types::{
 };
 pub use home::{HomeInfo, Homes};
 pub use policy::NamespacePolicyInfo;
+pub use quota::{QuotaChanges, QuotaInfo};
 pub use subscription_types::{
     MovedPartition, NewSubscription, SharedStanding, Standing, StandingInfo, SubscriptionCreated,
     SubscriptionDeleted, SubscriptionInfo, SubscriptionSettings, SubscriptionStandings, TakenOver,
 };
+pub use tenancy_enums::{Action, QuotaKind, QuotaScope, QuotaSource};
 pub use types::{
     Changed, ClusterInfo, Created, Deleted, DrainInfo, GroupInfo, NewTopic, NodeDuty, NodeInfo,
     PartitionInfo, PartitionsAdded, TopicInfo,

@@ -12,7 +12,8 @@ use crate::call::{Call, Repeat};
 use crate::metadata::log_id;
 use crate::{Client, Error};
 
-/// A message returned by [`Client::pull`]. Until its lease expires, anyone who has its `ack_id` can settle it.
+/// A message returned by [`Client::pull`]. Until its lease expires, any client of the same principal that has its
+/// `ack_id` can settle it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pulled {
     /// The id to pass to [`Client::acknowledge`], [`Client::refuse`] or [`Client::extend`].

@@ -31,6 +31,8 @@ pub(super) struct SubscribeStream {
     address: String,
     out: mpsc::Sender<SubscribeRequest>,
     inbound: Streaming<SubscribeResponse>,
+    /// Identifies the token with which it was opened.
+    pub(super) token_version: u64,
 }
 
 /// Why a stream ended.
@@ -46,6 +48,17 @@ impl SubscribeStream {
         context: &ConsumerContext,
         shared_state: &SharedState,
         address: &str,
+    ) -> Result<SubscribeStream, Error> {
+        let token_version = context.channels.token_version();
+        let opened = Self::open_as(context, shared_state, address, token_version).await;
+        opened.map_err(|error| context.channels.retry_if_rotated(error, token_version))
+    }
+
+    async fn open_as(
+        context: &ConsumerContext,
+        shared_state: &SharedState,
+        address: &str,
+        token_version: u64,
     ) -> Result<SubscribeStream, Error> {
         let channel = context.channels.get(address).await?;
         let (holds, credit) = shared_state.state.lock().begin(Instant::now());
@@ -75,7 +88,7 @@ impl SubscribeStream {
             Some(Response::Refused(refused)) => return Err(refused.failure.unwrap_or_default().into()),
             _ => return Err(Error::internal(format!("{address} did not confirm the subscribe stream"))),
         }
-        let mut stream = SubscribeStream { address: address.to_string(), out, inbound };
+        let mut stream = SubscribeStream { address: address.to_string(), out, inbound, token_version };
         stream.arrive(context, shared_state).await?;
         Ok(stream)
     }

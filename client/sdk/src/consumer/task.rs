@@ -93,10 +93,10 @@ async fn take_over(context: &ConsumerContext) -> Result<(), Error> {
 async fn run(context: ConsumerContext, shared_state: Arc<SharedState>, mut stream: SubscribeStream) {
     let mut backoff = Backoff::for_election();
     loop {
-        let opened = Instant::now();
+        let (opened, token_version) = (Instant::now(), stream.token_version);
         let error = match stream.serve(&context, &shared_state).await {
             End::Done => return shared_state.state.lock().end(None),
-            End::Failed(error) => error,
+            End::Failed(error) => context.channels.retry_if_rotated(error, token_version),
         };
         if opened.elapsed() > context.shared.config.attempt_timeout {
             backoff.reset();

@@ -2,12 +2,13 @@
 
 use meridian_proto::v1::ErrorReason;
 
-use super::Error;
+use super::{Error, Refused};
+use crate::Action;
 
 pub(super) fn of(error: &Error) -> String {
     match error {
         Error::Invalid { .. } => "correct the argument".into(),
-        Error::Refused(refused) => of_reason(refused.reason).into(),
+        Error::Refused(refused) => of_resource(refused).unwrap_or_else(|| of_reason(refused.reason).into()),
         Error::Connect { addresses, .. } => format!(
             "check that a node listens at {}; `meridian dev` starts one on this machine",
             addresses.first().map_or("that address", String::as_str)
@@ -16,6 +17,9 @@ pub(super) fn of(error: &Error) -> String {
             Some(last) => of(last),
             None => "check with `meridian status` that a majority of the nodes is up, then try again".into(),
         },
+        Error::Indeterminate { last: Some(last), .. } if needs_an_administrator(last) => {
+            format!("it may have taken effect, so check before retrying; {}", of(last))
+        }
         Error::Indeterminate { .. } => {
             "it may have taken effect: check before retrying, or accept that it may be applied twice".into()
         }
@@ -25,6 +29,35 @@ pub(super) fn of(error: &Error) -> String {
         }
         Error::LogChanged { .. } => "restart from the earliest offset of the new log".into(),
         Error::Closed => "open a new producer or consumer".into(),
+    }
+}
+
+fn needs_an_administrator(error: &Error) -> bool {
+    use ErrorReason::{PermissionDenied, QuotaExceeded, Unauthenticated};
+    matches!(error.refusal(), Some(Unauthenticated | PermissionDenied | QuotaExceeded))
+}
+
+/// The command that lifts a refusal, if the node named the missing grant or the quota.
+fn of_resource(refused: &Refused) -> Option<String> {
+    let resource = refused.metadata.get("resource")?;
+    match refused.reason {
+        ErrorReason::PermissionDenied => {
+            let action = refused.metadata.get("action").filter(|action| action.parse::<Action>().is_ok())?;
+            let principal = refused.metadata.get("principal").map_or("PRINCIPAL", String::as_str);
+            let resource = if resource == "*" { "--cluster" } else { resource.as_str() };
+            Some(format!(
+                "check your grants with `meridian whoami`; an administrator can run \
+                 `meridian grant {principal} {action} {resource}`"
+            ))
+        }
+        ErrorReason::QuotaExceeded | ErrorReason::Throttled => {
+            let quota = refused.metadata.get("quota")?;
+            Some(format!(
+                "check the usage with `meridian quota show {resource}`; lower it, or have a cluster administrator \
+                 run `meridian quota set {resource} --{quota} LIMIT`"
+            ))
+        }
+        _ => None,
     }
 }
 
@@ -55,7 +88,11 @@ fn of_reason(reason: ErrorReason) -> &'static str {
         ActiveElsewhere => {
             "consume in that region, or take over with `meridian subscription takeover TOPIC SUBSCRIPTION`"
         }
-        Unauthenticated => "send an `authorization` header that the node accepts",
+        Unauthenticated => {
+            "pass a valid token (--auth-token-file, MERIDIAN_TOKEN or `AuthToken`); `meridian token create` makes one"
+        }
+        PermissionDenied => "check your grants with `meridian whoami`, and ask an administrator for one",
+        QuotaExceeded => "check the usage with `meridian quota show`; lower it, or have the quota raised",
         WrongCluster => {
             "check the address; if the cluster was reinstalled, restart the application or recreate the client"
         }
@@ -92,11 +129,24 @@ mod tests {
 
     #[test]
     fn every_reason_has_a_hint_and_a_name() {
-        for number in 1..=38 {
+        for number in 1..=40 {
             let reason = ErrorReason::try_from(number).expect("a published reason");
             let error = Error::from(Failure::new(reason, "why"));
             assert!(error.hint().len() > 10, "{reason:?}");
             assert!(error.reason().chars().all(|c| c.is_ascii_uppercase() || c == '_'), "{reason:?}");
         }
+    }
+
+    #[test]
+    fn denial_and_quota_hints_name_the_command() {
+        let denied = Failure::new(ErrorReason::PermissionDenied, "why").with("action", "administer");
+        let denied = Error::from(denied.with("resource", "*"));
+        assert!(denied.hint().contains("`meridian grant PRINCIPAL administer --cluster`"));
+        let unknown = Error::Indeterminate { what: "publish".into(), last: Some(Box::new(denied)) };
+        assert!(
+            unknown.hint().contains("may have taken effect") && unknown.hint().contains("meridian grant")
+        );
+        let full = Failure::new(ErrorReason::QuotaExceeded, "why").with("quota", "storage");
+        assert!(Error::from(full.with("resource", "acme")).hint().contains("quota set acme --storage"));
     }
 }

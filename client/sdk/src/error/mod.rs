@@ -5,6 +5,7 @@ mod refused;
 
 use std::time::Duration;
 
+use meridian_model::access::ParseError;
 use meridian_model::batch::BatchError;
 use meridian_model::{LogId, Offset};
 use meridian_proto::v1::{ErrorReason, Failure};
@@ -111,6 +112,11 @@ impl Error {
     /// The error for an invalid argument.
     pub(crate) fn invalid(field: &'static str, message: impl ToString) -> Self {
         Error::Invalid { field, message: message.to_string() }
+    }
+
+    /// The error for text that names no action or quota.
+    pub(crate) fn unparsable(error: ParseError) -> Self {
+        Error::Invalid { field: error.field, message: error.why }
     }
 
     /// The error for a malformed response or a violated invariant.

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::delivery::{Delivery, Promise, Waiters};
 use super::identity::Identity;
-use super::settings::Settings;
+use super::settings::{BatchLimits, Settings};
 use crate::Error;
 
 /// The table row, flags and lengths of one message in a batch.
@@ -92,10 +92,10 @@ pub(super) struct Pushed {
 
 impl Accumulator {
     /// Appends a message.
-    pub(super) fn push(&mut self, sent: &NewMessage<'_>, settings: &Settings, pool: &BuilderPool) -> Pushed {
+    pub(super) fn push(&mut self, sent: &NewMessage<'_>, limits: BatchLimits, pool: &BuilderPool) -> Pushed {
         let (message, times) = (sent.message, sent.times);
-        let full_before = self.is_full(settings);
-        let fits = |last: &OpenBatch| last.times == times && last.has_room(message, settings);
+        let full_before = self.is_full(limits);
+        let fits = |last: &OpenBatch| last.times == times && last.has_room(message, limits);
         let begins = !self.batches.back().is_some_and(fits);
         if begins {
             self.batches.push_back(OpenBatch {
@@ -113,7 +113,7 @@ impl Accumulator {
         batch.builder.push(message);
         batch.waiters.buffer_bytes += sent.buffer_bytes;
         batch.waiters.one_way += u64::from(sent.one_way);
-        Pushed { delivery, begins, fills: !full_before && self.is_full(settings) }
+        Pushed { delivery, begins, fills: !full_before && self.is_full(limits) }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -121,9 +121,9 @@ impl Accumulator {
     }
 
     /// Whether there is a batch that cannot grow any more.
-    pub(super) fn is_full(&self, settings: &Settings) -> bool {
+    pub(super) fn is_full(&self, limits: BatchLimits) -> bool {
         match self.batches.front() {
-            Some(first) if self.batches.len() == 1 => first.is_full(settings),
+            Some(first) if self.batches.len() == 1 => first.is_full(limits),
             first => first.is_some(),
         }
     }
@@ -155,16 +155,14 @@ impl Accumulator {
 }
 
 impl OpenBatch {
-    fn has_room(&self, message: &Message, settings: &Settings) -> bool {
+    fn has_room(&self, message: &Message, limits: BatchLimits) -> bool {
         let bytes = self.builder.raw_bytes() + message.size_bytes() + MESSAGE_OVERHEAD_BYTES;
-        bytes <= settings.batch_bytes_max
-            && self.builder.count() < settings.batch_messages_max
-            && self.builder.fits(message)
+        bytes <= limits.bytes && self.builder.count() < limits.messages && self.builder.fits(message)
     }
 
-    fn is_full(&self, settings: &Settings) -> bool {
-        self.builder.raw_bytes() + MESSAGE_OVERHEAD_BYTES >= settings.batch_bytes_max
-            || self.builder.count() >= settings.batch_messages_max
+    fn is_full(&self, limits: BatchLimits) -> bool {
+        self.builder.raw_bytes() + MESSAGE_OVERHEAD_BYTES >= limits.bytes
+            || self.builder.count() >= limits.messages
     }
 
     /// Discards the messages and returns their waiters.

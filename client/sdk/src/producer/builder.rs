@@ -37,7 +37,8 @@ impl ProducerBuilder {
         self
     }
 
-    /// Sets the maximum size of a batch in bytes, before compression. Default: 512 KiB.
+    /// Sets the maximum size of a batch in bytes, before compression. Default: 512 KiB. Under a low rate quota,
+    /// batches are smaller.
     pub fn batch_bytes_max(mut self, bytes: usize) -> Self {
         self.settings.batch_bytes_max = bytes;
         self
@@ -70,7 +71,8 @@ impl ProducerBuilder {
         self
     }
 
-    /// Sets how long a message is retried before its delivery fails. Default: 2 minutes.
+    /// Sets how long a message is retried before its delivery fails. Default: 2 minutes. The timeout starts again
+    /// whenever a rate quota delays the partition.
     pub fn delivery_timeout(mut self, timeout: Duration) -> Self {
         self.settings.delivery_timeout = timeout;
         self

@@ -8,6 +8,7 @@ use meridian_proto::v1::OpenProducerRequest;
 use meridian_proto::v1::publish_service_client::PublishServiceClient;
 use tokio::sync::Mutex;
 
+use super::throttle::Throttle;
 use crate::Error;
 use crate::client::Shared;
 
@@ -26,6 +27,7 @@ pub(super) struct Identities {
     shared: Arc<Shared>,
     topic: String,
     name: Option<String>,
+    throttle: Arc<Throttle>,
     current: Mutex<Identity>,
 }
 
@@ -35,9 +37,10 @@ impl Identities {
         shared: Arc<Shared>,
         topic: String,
         name: Option<String>,
+        throttle: Arc<Throttle>,
     ) -> Result<Self, Error> {
-        let first = open(&shared, &topic, name.as_deref()).await?;
-        Ok(Self { shared, topic, name, current: Mutex::new(first) })
+        let first = open(&shared, &topic, name.as_deref(), &throttle).await?;
+        Ok(Self { shared, topic, name, throttle, current: Mutex::new(first) })
     }
 
     pub(super) fn name(&self) -> Option<&str> {
@@ -53,13 +56,18 @@ impl Identities {
     pub(super) async fn renew(&self, broken: Identity) -> Result<Identity, Error> {
         let mut current = self.current.lock().await;
         if *current == broken {
-            *current = open(&self.shared, &self.topic, self.name.as_deref()).await?;
+            *current = open(&self.shared, &self.topic, self.name.as_deref(), &self.throttle).await?;
         }
         Ok(*current)
     }
 }
 
-async fn open(shared: &Shared, topic: &str, name: Option<&str>) -> Result<Identity, Error> {
+async fn open(
+    shared: &Shared,
+    topic: &str,
+    name: Option<&str>,
+    throttle: &Throttle,
+) -> Result<Identity, Error> {
     let what = format!("open a producer for {topic}");
     let request = OpenProducerRequest {
         topic: topic.to_string(),
@@ -71,6 +79,7 @@ async fn open(shared: &Shared, topic: &str, name: Option<&str>) -> Result<Identi
         async move { PublishServiceClient::new(channel).open_producer(request).await }.boxed()
     });
     let response = call.await?;
+    throttle.learn(response.publish_bytes_limit, response.publish_messages_limit);
     let id: [u8; 16] = response
         .producer_id
         .as_ref()

@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
 use super::accumulator::{Accumulator, BuilderPool, NewMessage, Pushed};
-use super::settings::Settings;
+use super::settings::BatchLimits;
 use crate::Error;
 
 /// The work that waits for the sender task.
@@ -37,14 +37,14 @@ impl Inbox {
     pub(super) fn push(
         &self,
         sent: &NewMessage<'_>,
-        settings: &Settings,
+        limits: BatchLimits,
         pool: &BuilderPool,
     ) -> Option<Pushed> {
         let mut waiting = self.waiting.lock();
         if waiting.closed {
             return None;
         }
-        let pushed = waiting.pending.push(sent, settings, pool);
+        let pushed = waiting.pending.push(sent, limits, pool);
         drop(waiting);
         if pushed.begins || pushed.fills {
             self.wakeup.notify_one();
@@ -53,9 +53,9 @@ impl Inbox {
     }
 
     /// Whether there is an open batch that can still grow.
-    pub(super) fn has_open_batch(&self, settings: &Settings) -> bool {
+    pub(super) fn has_open_batch(&self, limits: BatchLimits) -> bool {
         let waiting = self.waiting.lock();
-        !waiting.pending.is_empty() && !waiting.pending.is_full(settings)
+        !waiting.pending.is_empty() && !waiting.pending.is_full(limits)
     }
 
     /// Returns a receiver that completes when all messages pushed so far are resolved, or `None` if the inbox is closed

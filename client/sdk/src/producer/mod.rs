@@ -7,6 +7,10 @@
 //! If the outcome is still unknown at the delivery timeout, the delivery fails with [`Error::Indeterminate`]. Such a
 //! batch may still be in the network and be stored after messages that were sent later, unless the producer is named:
 //! its next epoch fences the batch.
+//!
+//! A rate quota delays batches and suspends their timeouts; see [`Producer::throttled`]. A quota that is used up fails
+//! them with `QUOTA_EXCEEDED`, and a revocation with `PERMISSION_DENIED` or `UNAUTHENTICATED`, or as indeterminate if
+//! they were in flight. The producer works again once the cause is removed.
 
 mod accumulator;
 mod backpressure;
@@ -25,6 +29,7 @@ mod sticky;
 mod stream;
 mod streams;
 mod suspect_node;
+mod throttle;
 mod verdict;
 mod window;
 
@@ -40,6 +45,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 pub use builder::ProducerBuilder;
 pub use delivery::{Delivery, Receipt};
 pub use one_way::OneWay;
+pub use throttle::Throttled;
 
 use crate::Error;
 use crate::client::Shared;
@@ -52,6 +58,7 @@ use sender::{PartitionSender, ProducerContext};
 use settings::Settings;
 use sticky::Sticky;
 use streams::StreamPool;
+use throttle::Throttle;
 
 /// The buffer space charged per message in addition to its size.
 const BUFFER_OVERHEAD_BYTES: usize = 128;
@@ -80,8 +87,10 @@ impl Producer {
     async fn open(shared: Arc<Shared>, topic: String, settings: Settings) -> Result<Self, Error> {
         settings.check()?;
         let partitions = shared.lookup(&topic).await?.partition_count();
-        let identities = Identities::open(shared.clone(), topic.clone(), settings.name.clone()).await?;
-        let streams = StreamPool::new(shared.clone(), topic.clone());
+        let throttle = Arc::new(Throttle::new());
+        let identities =
+            Identities::open(shared.clone(), topic.clone(), settings.name.clone(), throttle.clone()).await?;
+        let streams = StreamPool::new(shared.clone(), topic.clone(), throttle.clone());
         let buffer_bytes = settings.buffer_bytes_max.unwrap_or_else(|| settings::buffer_bytes(partitions));
         let buffer = Semaphore::new(buffer_bytes);
         let (fenced, pool) = (OnceLock::new(), BuilderPool::new(&settings));
@@ -99,6 +108,7 @@ impl Producer {
             fenced,
             pool,
             one_way,
+            throttle,
         };
         let inner = Inner {
             context: Arc::new(context),
@@ -157,6 +167,14 @@ impl Producer {
         self.inner.context.one_way.now()
     }
 
+    /// Returns the rate quota that has delayed this producer within the last two seconds, if any.
+    ///
+    /// A throttled producer is slowed and nothing fails: its timeouts start again when the throttling ends, and
+    /// [`Producer::send`] waits once the buffer is full.
+    pub fn throttled(&self) -> Option<Throttled> {
+        self.inner.context.throttle.current()
+    }
+
     /// Validates a message, and returns its buffer usage and its delivery and expiry times.
     fn validate(&self, message: &Message) -> Result<(u32, Times), Error> {
         let invalid = |error| Error::invalid("message", error);
@@ -184,16 +202,16 @@ impl Producer {
         if let Some(error) = context.fenced.get() {
             return Err(error.clone());
         }
-        let (partitions, settings) = (self.inner.partitions.load(Ordering::Relaxed), &context.settings);
+        let (partitions, limits) = (self.inner.partitions.load(Ordering::Relaxed), context.batch_limits());
         let random = &context.shared.random;
-        let has_open_batch = |partition| self.inbox(partition).has_open_batch(settings);
-        let partition =
-            self.inner.sticky.route(message, partitions, settings.batch_bytes_max, random, has_open_batch);
+        let has_open_batch = |partition| self.inbox(partition).has_open_batch(limits);
+        let partition = self.inner.sticky.route(message, partitions, limits.bytes, random, has_open_batch);
         let sent = NewMessage { message, times, buffer_bytes: reserved.num_permits(), one_way };
-        let pushed = self.inbox(partition).push(&sent, settings, &context.pool).ok_or(Error::Closed)?;
+        let pushed = self.inbox(partition).push(&sent, limits, &context.pool).ok_or(Error::Closed)?;
         reserved.forget();
         if pushed.begins {
             self.refresh_partition_count();
+            context.throttle.forget_old_rates();
         }
         Ok(pushed.delivery)
     }

@@ -240,6 +240,20 @@ impl<W> SendQueue<W> {
         ended
     }
 
+    /// Whether every transmission of every batch was rejected, so that none is stored or can still arrive.
+    pub(super) fn can_rewind(&self) -> bool {
+        self.in_flight == 0 && self.batches.iter().all(|outgoing| !outgoing.maybe_stored)
+    }
+
+    /// Fails every batch with `error`, and gives their sequence numbers to the next ones. Requires
+    /// [`SendQueue::can_rewind`].
+    pub(super) fn rewind(&mut self, error: &Error) -> Vec<Ended<W>> {
+        if let Some(head) = self.batches.front() {
+            self.next_sequence = head.first_sequence;
+        }
+        self.abandon(error)
+    }
+
     /// Records that the rejection of the head proves that no queued batch is stored.
     pub(super) fn nothing_is_stored(&mut self) {
         self.batches.iter_mut().for_each(|outgoing| outgoing.maybe_stored = false);

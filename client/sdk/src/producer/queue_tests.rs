@@ -155,3 +155,24 @@ async fn lost_batch_is_indeterminate_and_unsent_batch_is_not() {
     assert!(matches!(ended.as_slice(), [(0, Error::Closed), (1, Error::Indeterminate { .. })]), "{ended:?}");
     assert!(queue.is_empty());
 }
+
+#[tokio::test]
+async fn sequences_are_reused_only_if_every_transmission_was_rejected() {
+    for (last, rewinds) in [(ErrorReason::SequenceGap, true), (ErrorReason::Unavailable, false)] {
+        let mut queue = queue_of(3);
+        let transmissions = send_all(&mut queue);
+        queue.acked(transmissions[0].ticket).expect("acked");
+        fail(&mut queue, &transmissions[1], ErrorReason::QuotaExceeded);
+        fail(&mut queue, &transmissions[2], last);
+        let Some((Verdict::Refused(error), _)) = queue.settle() else { panic!("a refusal") };
+        assert_eq!(queue.can_rewind(), rewinds, "{last:?}");
+        if rewinds {
+            let ended = queue.rewind(&error);
+            assert!(
+                matches!(ended.as_slice(), [(1, Error::Refused(_)), (2, Error::Refused(_))]),
+                "{ended:?}"
+            );
+            assert_eq!(queue.next_sequence(), 2);
+        }
+    }
+}

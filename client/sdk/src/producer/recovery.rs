@@ -11,6 +11,7 @@ use super::delivery::{Outcome, Waiters};
 use super::identity::Identity;
 use super::queue::{Ended, Outgoing};
 use super::sender::{Done, PartitionSender};
+use super::stream::PublishStream;
 use super::verdict::Verdict;
 use crate::Error;
 use crate::call::redirect;
@@ -22,21 +23,42 @@ const REFUSED_OPENS_MAX: u32 = 5;
 impl PartitionSender {
     /// Abandons overdue transmissions, then fails the messages that are past their delivery timeout.
     pub(super) fn expire(&mut self, now: Instant) {
-        let attempt_timeout = self.context.shared.config.attempt_timeout;
-        if self.queue.oldest_in_flight().is_some_and(|since| since + attempt_timeout <= now) {
-            self.overdue(attempt_timeout);
+        let reported = self.stream.as_ref().and_then(PublishStream::throttled_until);
+        self.throttled_until = self.throttled_until.max(reported);
+        if self.attempt_deadline().is_some_and(|deadline| deadline <= now) {
+            self.overdue(self.context.shared.config.attempt_timeout);
         }
         let fenced = self.context.fenced.get().cloned();
         let timeout = self.context.settings.delivery_timeout;
-        while let Some(waiters) = self.give_up_if(|oldest| fenced.is_some() || oldest + timeout <= now) {
+        while let Some(waiters) =
+            self.give_up_if(|oldest| fenced.is_some() || self.unthrottled_since(oldest) + timeout <= now)
+        {
             let error = fenced.clone().unwrap_or_else(|| self.timed_out());
             self.resolve_failed(waiters, &error);
         }
-        while self.queue.head().is_some_and(|head| head.deadline <= now) {
+        while self.head_deadline().is_some_and(|deadline| deadline <= now) {
             let ended = self.queue.break_off(Some(self.timed_out()));
             self.end(ended);
             self.must_renew = true;
         }
+    }
+
+    /// When a timeout that began at `since` counts from: throttling starts it again.
+    pub(super) fn unthrottled_since(&self, since: Instant) -> Instant {
+        self.throttled_until.map_or(since, |until| until.max(since))
+    }
+
+    /// When the oldest transmission in flight is overdue.
+    pub(super) fn attempt_deadline(&self) -> Option<Instant> {
+        let since = self.queue.oldest_in_flight()?;
+        Some(self.unthrottled_since(since) + self.context.shared.config.attempt_timeout)
+    }
+
+    /// When the delivery of the oldest frozen batch times out.
+    pub(super) fn head_deadline(&self) -> Option<Instant> {
+        let deadline = self.queue.head()?.deadline;
+        let restarted = self.throttled_until.map(|until| until + self.context.settings.delivery_timeout);
+        Some(restarted.map_or(deadline, |restarted| restarted.max(deadline)))
     }
 
     /// Removes the oldest open batch if `when` holds for the time of its first message.
@@ -95,6 +117,13 @@ impl PartitionSender {
             Verdict::Fenced { current_epoch, .. } if self.identity.named => {
                 self.fenced_by = Some(current_epoch);
             }
+            Verdict::Refused(error)
+                if error.refusal() == Some(ErrorReason::QuotaExceeded) && self.queue.can_rewind() =>
+            {
+                // A new identity would cost a call for each refusal, and count towards the quota of producers.
+                let ended = self.queue.rewind(&error);
+                self.end(ended);
+            }
             Verdict::Refused(error) | Verdict::Fenced { error, .. } => {
                 tracing::warn!(%topic, partition, %error, "batch rejected permanently");
                 let ended = self.queue.break_off(Some(error));
@@ -141,9 +170,14 @@ impl PartitionSender {
         leader.zip(self.leader.as_deref()).is_some_and(|(now, then)| now != then)
     }
 
-    /// Returns the next pause. The server's hint is capped at a quarter of the delivery timeout.
+    /// Caps the server's hint at a quarter of the delivery timeout.
+    pub(super) fn capped(&self, hint: Duration) -> Duration {
+        hint.min(self.context.settings.delivery_timeout / 4)
+    }
+
+    /// Returns the next pause.
     fn next_pause(&mut self, hint: Duration) -> Duration {
-        let hint = hint.min(self.context.settings.delivery_timeout / 4);
+        let hint = self.capped(hint);
         self.backoff.next(hint, &self.context.shared.random)
     }
 

@@ -16,9 +16,10 @@ use super::identity::{Identities, Identity};
 use super::inbox::InboxReceiver;
 use super::one_way::Counts;
 use super::queue::SendQueue;
-use super::settings::Settings;
+use super::settings::{BatchLimits, Settings};
 use super::stream::{Answer, PublishStream, Submission};
 use super::streams::StreamPool;
+use super::throttle::{Throttle, Throttled};
 use super::verdict::SendFailure;
 use super::window::WindowPermit;
 use crate::Error;
@@ -44,6 +45,13 @@ pub(super) struct ProducerContext {
     pub(super) fenced: OnceLock<Error>,
     pub(super) pool: BuilderPool,
     pub(super) one_way: Counts,
+    pub(super) throttle: Arc<Throttle>,
+}
+
+impl ProducerContext {
+    pub(super) fn batch_limits(&self) -> BatchLimits {
+        self.throttle.batch_limits(&self.settings)
+    }
 }
 
 pub(super) enum Done {
@@ -86,6 +94,8 @@ pub(super) struct PartitionSender {
     /// The last error since the last ack.
     pub(super) last_error: Option<Error>,
     pub(super) first_error: Option<Error>,
+    /// When the last throttling by a rate quota ended, or is expected to be reported again.
+    pub(super) throttled_until: Option<Instant>,
 }
 
 impl PartitionSender {
@@ -119,6 +129,7 @@ impl PartitionSender {
             refused_opens: 0,
             last_error: None,
             first_error: None,
+            throttled_until: None,
         }
     }
 
@@ -171,7 +182,14 @@ impl PartitionSender {
                         self.resolve_acked(outgoing, &ack);
                     }
                 }
-                Err(failure) => self.queue.failed(ticket, attempt, failure),
+                Err(failure) => {
+                    if let Some(throttled) = Throttled::named_by(failure.error()) {
+                        let pause = self.capped(throttled.delay);
+                        let until = self.context.throttle.report(throttled, pause);
+                        self.throttled_until = self.throttled_until.max(Some(until));
+                    }
+                    self.queue.failed(ticket, attempt, failure);
+                }
             }
             next = self.answers.try_recv().ok();
         }
@@ -258,7 +276,7 @@ impl PartitionSender {
     /// Freezes one batch if it is full, or accumulated during a leader change, or if nothing is in flight and the batch
     /// has lingered and has a permit.
     fn freeze(&mut self, now: Instant) -> bool {
-        let full = self.inbox.waiting().pending.is_full(&self.context.settings);
+        let full = self.inbox.waiting().pending.is_full(self.context.batch_limits());
         let goes = full || std::mem::take(&mut self.catches_up);
         if self.queue.is_recovering()
             || !(goes || (self.queue.is_empty() && self.has_waited(now) && self.has_permits()))
@@ -324,10 +342,10 @@ impl PartitionSender {
         let settings = &self.context.settings;
         let oldest = self.inbox.waiting().pending.oldest();
         let lingered = oldest.filter(|_| !settings.linger.is_zero() && self.queue.is_empty());
-        let overdue = self.queue.oldest_in_flight().map(|at| at + self.context.shared.config.attempt_timeout);
+        let overdue = self.attempt_deadline();
         [
-            self.queue.head().map(|head| head.deadline),
-            oldest.map(|at| at + settings.delivery_timeout),
+            self.head_deadline(),
+            oldest.map(|at| self.unthrottled_since(at) + settings.delivery_timeout),
             lingered.map(|at| at + settings.linger).filter(|at| *at > Instant::now()),
             overdue,
         ]

@@ -23,6 +23,14 @@ pub(super) struct Settings {
     pub(super) regions: BTreeSet<Region>,
 }
 
+/// The limits of a batch that are in force.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct BatchLimits {
+    /// Bytes before compression.
+    pub(super) bytes: usize,
+    pub(super) messages: u32,
+}
+
 impl Default for Settings {
     fn default() -> Self {
         Self {

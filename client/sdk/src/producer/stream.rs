@@ -21,6 +21,7 @@ use tonic::{Status, Streaming};
 
 use super::backpressure::BufferPermit;
 use super::suspect_node::SuspectNode;
+use super::throttle::{Throttle, Throttled};
 use super::verdict::SendFailure;
 use super::window::{Window, WindowPermit};
 use crate::Error;
@@ -57,12 +58,26 @@ pub(super) struct PublishStream {
     pub(super) in_flight_max: usize,
     submissions: mpsc::UnboundedSender<Submission>,
     kill: Arc<Notify>,
-    /// When the node last sent a response.
-    last_response: Arc<Mutex<Instant>>,
+    activity: Arc<Mutex<Activity>>,
     /// Whether this is a fallback route: the node forwards batches, because the leader was unknown or unreachable.
     pub(super) is_fallback: bool,
     /// Limits the partial batches in flight.
     pub(super) window: Arc<Window>,
+}
+
+/// What the node has recently sent on a stream.
+struct Activity {
+    /// When it last sent a response.
+    last_response: Instant,
+    /// When its next report is due, if a rate quota has delayed the stream.
+    throttled_until: Option<Instant>,
+}
+
+impl Activity {
+    /// When silence begins to count. It lies in the future while the stream is throttled.
+    fn quiet_since(&self) -> Instant {
+        self.throttled_until.map_or(self.last_response, |until| until.max(self.last_response))
+    }
 }
 
 impl PublishStream {
@@ -70,6 +85,7 @@ impl PublishStream {
     pub(super) async fn open(
         channel: NodeChannel,
         suspect_node: SuspectNode,
+        throttle: Arc<Throttle>,
         open: PublishOpen,
         attempt_timeout: Duration,
     ) -> Result<PublishStream, Status> {
@@ -98,21 +114,11 @@ impl PublishStream {
             _ => return Err(Status::unavailable(format!("{address} closed the publish stream early"))),
         };
         let (submissions, queue) = mpsc::unbounded_channel();
-        let kill = Arc::new(Notify::new());
-        let last_response = Arc::new(Mutex::new(Instant::now()));
         let in_flight_max = (opened.inflight_batches_max as usize).max(1);
-        let window = Window::new();
-        let task = StreamTask::new(
-            queue,
-            outbound,
-            opened,
-            kill.clone(),
-            last_response.clone(),
-            suspect_node,
-            Arc::clone(&window),
-        );
+        let task = StreamTask::new(queue, outbound, opened, suspect_node, throttle);
+        let (kill, activity, window) = (task.kill.clone(), task.activity.clone(), task.window.clone());
         tokio::spawn(task.run(inbound));
-        Ok(PublishStream { address, in_flight_max, submissions, kill, last_response, is_fallback, window })
+        Ok(PublishStream { address, in_flight_max, submissions, kill, activity, is_fallback, window })
     }
 
     pub(super) fn is_alive(&self) -> bool {
@@ -126,7 +132,12 @@ impl PublishStream {
 
     /// The time since the node's last response, for any partition.
     pub(super) fn silent_for(&self) -> Duration {
-        self.last_response.lock().elapsed()
+        Instant::now().saturating_duration_since(self.activity.lock().quiet_since())
+    }
+
+    /// When the node's next report is due, if a rate quota has delayed the stream.
+    pub(super) fn throttled_until(&self) -> Option<Instant> {
+        self.activity.lock().throttled_until
     }
 
     /// Ends the stream. Batches in flight count as lost.
@@ -149,7 +160,8 @@ struct StreamTask {
     queue: mpsc::UnboundedReceiver<Submission>,
     outbound: mpsc::Sender<PublishStreamRequest>,
     kill: Arc<Notify>,
-    last_response: Arc<Mutex<Instant>>,
+    activity: Arc<Mutex<Activity>>,
+    throttle: Arc<Throttle>,
     credit_bytes: u64,
     used_bytes: u64,
     next_correlation: u64,
@@ -167,23 +179,22 @@ impl StreamTask {
         queue: mpsc::UnboundedReceiver<Submission>,
         outbound: mpsc::Sender<PublishStreamRequest>,
         opened: PublishOpened,
-        kill: Arc<Notify>,
-        last_response: Arc<Mutex<Instant>>,
         suspect_node: SuspectNode,
-        window: Arc<Window>,
+        throttle: Arc<Throttle>,
     ) -> Self {
         Self {
             queue,
             outbound,
-            kill,
-            last_response,
+            kill: Arc::new(Notify::new()),
+            activity: Arc::new(Mutex::new(Activity { last_response: Instant::now(), throttled_until: None })),
+            throttle,
             credit_bytes: opened.credit_bytes,
             used_bytes: 0,
             next_correlation: 1,
             outstanding: BTreeMap::new(),
             waiting: None,
             suspect_node,
-            window,
+            window: Window::new(),
             unanswered_since: Instant::now(),
         }
     }
@@ -215,7 +226,7 @@ impl StreamTask {
         let mut abandoned = false;
         loop {
             let sendable = self.waiting.as_ref().is_some_and(|next| self.has_credit(next));
-            let quiet_since = self.unanswered_since.max(*self.last_response.lock());
+            let quiet_since = self.unanswered_since.max(self.activity.lock().quiet_since());
             tokio::select! {
                 biased;
                 () = kill.notified() => return ended("acks on the publish stream timed out"),
@@ -290,7 +301,7 @@ impl StreamTask {
     }
 
     fn answered(&mut self, message: PublishStreamResponse) {
-        *self.last_response.lock() = Instant::now();
+        self.activity.lock().last_response = Instant::now();
         let (correlation, result) = match message.response {
             Some(Response::Ack(ack)) => (ack.correlation, ack.ack.ok_or_else(Failure::default)),
             Some(Response::Failure(refused)) => {
@@ -298,6 +309,11 @@ impl StreamTask {
             }
             Some(Response::Opened(opened)) => {
                 self.credit_bytes = opened.credit_bytes;
+                return;
+            }
+            Some(Response::Throttled(report)) => {
+                let until = self.throttle.report(Throttled::from_wire(report), Duration::ZERO);
+                self.activity.lock().throttled_until = Some(until);
                 return;
             }
             None => return,

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::stream::{PublishStream, open_error};
 use super::suspect_node::SuspectNode;
+use super::throttle::Throttle;
 use crate::Error;
 use crate::call::is_transport;
 use crate::client::Shared;
@@ -26,12 +27,13 @@ struct Opening {
 pub(super) struct StreamPool {
     shared: Arc<Shared>,
     topic: String,
+    throttle: Arc<Throttle>,
     slots: Mutex<BTreeMap<(String, bool), Slot>>,
 }
 
 impl StreamPool {
-    pub(super) fn new(shared: Arc<Shared>, topic: String) -> Self {
-        Self { shared, topic, slots: Mutex::default() }
+    pub(super) fn new(shared: Arc<Shared>, topic: String, throttle: Arc<Throttle>) -> Self {
+        Self { shared, topic, throttle, slots: Mutex::default() }
     }
 
     /// Returns a stream to the leader of `partition` or, if that is unknown or unreachable, to any node, which
@@ -75,11 +77,12 @@ impl StreamPool {
         let open = PublishOpen { topic: self.topic.clone(), accept_redirect };
         let attempt_timeout = self.shared.config.attempt_timeout;
         let suspect_node = SuspectNode::new(Arc::clone(&self.shared), self.topic.clone(), address.clone());
-        PublishStream::open(channel, suspect_node, open, attempt_timeout).await.map_err(|status| {
+        let (throttle, token_version) = (Arc::clone(&self.throttle), self.shared.channels.token_version());
+        PublishStream::open(channel, suspect_node, throttle, open, attempt_timeout).await.map_err(|status| {
             if is_transport(&status) {
                 self.shared.channels.suspect(&address);
             }
-            open_error(&status)
+            self.shared.channels.retry_if_rotated(open_error(&status), token_version)
         })
     }
 }

@@ -101,12 +101,13 @@ impl PartitionTask {
     pub(super) async fn run(mut self) {
         loop {
             let address = self.address().await;
+            let token_version = self.context.channels.token_version();
             let error = match self.read_from(&address).await {
                 End::Done => return,
                 End::Closed => {
                     Failure::new(ErrorReason::Unavailable, format!("{address} closed the read stream")).into()
                 }
-                End::Failed(error) => error,
+                End::Failed(error) => self.context.channels.retry_if_rotated(error, token_version),
             };
             if !self.is_transient(&error) {
                 let _ = self.out.send(Err(error)).await;

@@ -37,7 +37,7 @@ use tokio::time::Instant;
 pub use consumer::{RegionalConsumer, RegionalDelivery};
 pub use producer::{InDoubt, MESSAGE_ID, POSSIBLE_DUPLICATE, Published, RegionalProducer};
 
-use crate::{Client, ClientConfig, Error};
+use crate::{AuthToken, Client, ClientConfig, Error, Reason};
 
 /// The timeout of a health probe while the client chooses a region.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -82,17 +82,32 @@ impl RegionalClient {
         failover: Failover,
     ) -> Result<Self, Error> {
         let regions = regions.into_iter().map(|(region, config)| Ok((region, Client::new(config)?)));
-        let regions = regions.collect::<Result<Vec<_>, Error>>()?;
+        Self::of_clients(regions.collect::<Result<Vec<_>, Error>>()?, failover).await
+    }
+
+    /// Like [`RegionalClient::connect`], for a client that sends `token` to every region. A tenant's API tokens are
+    /// valid in all of its regions.
+    ///
+    /// # Errors
+    ///
+    /// Also `UNAUTHENTICATED` if the preferred region that answers rejects the token.
+    pub async fn connect_with_token(
+        regions: impl IntoIterator<Item = (Region, ClientConfig)>,
+        failover: Failover,
+        token: AuthToken,
+    ) -> Result<Self, Error> {
+        let regions = regions.into_iter();
+        let regions =
+            regions.map(|(region, config)| Ok((region, Client::new_with_token(config, token.clone())?)));
+        Self::of_clients(regions.collect::<Result<Vec<_>, Error>>()?, failover).await
+    }
+
+    async fn of_clients(regions: Vec<(Region, Client)>, failover: Failover) -> Result<Self, Error> {
         if regions.is_empty() {
             return Err(Error::invalid("regions", "at least one region is required"));
         }
         let inner = Arc::new(Inner { regions, now: watch::Sender::new(0) });
-        let Some(first) = inner.first_available(None).await else {
-            let addresses =
-                inner.regions.iter().flat_map(|(_, client)| client.shared.channels.all()).collect();
-            return Err(Error::Connect { addresses, why: "no region is available".into() });
-        };
-        inner.now.send_replace(first);
+        inner.now.send_replace(inner.first_to_answer().await?);
         if let Failover::Automatic { after } = failover {
             tokio::spawn(monitor::run(Arc::downgrade(&inner), after));
         }
@@ -169,11 +184,30 @@ impl Inner {
         });
     }
 
-    /// Whether a majority of a region's nodes answers.
-    async fn is_available(&self, number: usize, within: Duration) -> bool {
+    /// Returns `None` unless a majority of a region's nodes answers, and an error if they reject the client's identity.
+    async fn probe(&self, number: usize, within: Duration) -> Option<Result<(), Error>> {
         let admin = self.regions[number].1.admin();
         // Listing tenants needs a quorum.
-        matches!(tokio::time::timeout(within, admin.list_tenants()).await, Ok(Ok(_)))
+        match tokio::time::timeout(within, admin.list_tenants()).await.ok()? {
+            Ok(_) => Some(Ok(())),
+            Err(error) => (error.refusal() == Some(Reason::Unauthenticated)).then_some(Err(error)),
+        }
+    }
+
+    /// Whether a region answers and accepts the client's identity.
+    async fn is_available(&self, number: usize, within: Duration) -> bool {
+        matches!(self.probe(number, within).await, Some(Ok(())))
+    }
+
+    /// The first region that answers. If it rejects the client, that is reported and not hidden by using another.
+    async fn first_to_answer(&self) -> Result<usize, Error> {
+        for number in 0..self.regions.len() {
+            if let Some(answer) = self.probe(number, ANSWER_MAX).await {
+                return answer.map(|()| number);
+            }
+        }
+        let addresses = self.regions.iter().flat_map(|(_, client)| client.shared.channels.all()).collect();
+        Err(Error::Connect { addresses, why: "no region is available".into() })
     }
 
     /// The shortest round trip of a request for the topic. `None` if the region is unavailable or does not have the
@@ -198,8 +232,8 @@ impl Inner {
         shortest
     }
 
-    async fn first_available(&self, besides: Option<usize>) -> Option<usize> {
-        for number in (0..self.regions.len()).filter(|number| Some(*number) != besides) {
+    async fn first_available(&self, besides: usize) -> Option<usize> {
+        for number in (0..self.regions.len()).filter(|number| *number != besides) {
             if self.is_available(number, ANSWER_MAX).await {
                 return Some(number);
             }

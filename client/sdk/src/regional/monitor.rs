@@ -15,11 +15,12 @@ pub(super) async fn run(client: Weak<Inner>, after: Duration) {
         let Some(client) = client.upgrade() else { return };
         let now = *client.now.borrow();
         // The timer restarts when the client has just moved to this region.
-        if here.replace(now) != Some(now) || client.is_available(now, after / 2).await {
+        // A region that rejects the token is not lost.
+        if here.replace(now) != Some(now) || client.probe(now, after / 2).await.is_some() {
             worked_at = Instant::now();
         }
         if worked_at.elapsed() >= after
-            && let Some(other) = client.first_available(Some(now)).await
+            && let Some(other) = client.first_available(now).await
         {
             let (region, silent_for) = (&client.regions[now].0, worked_at.elapsed());
             tracing::warn!(%region, ?silent_for, "region lost, failing over");

@@ -12,6 +12,7 @@ mod publish;
 mod read;
 mod regions;
 pub mod subscribe;
+mod tenancy;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,10 +30,12 @@ use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_stream::wrappers::TcpListenerStream;
+use tonic::service::InterceptorLayer;
 
 pub use fault::{Dice, Fault};
 pub use partition::Partition;
 pub use subscribe::Subscribing;
+pub use tenancy::Tenancy;
 
 /// The whole cluster; clones share it.
 #[derive(Clone)]
@@ -71,6 +74,7 @@ pub struct State {
     pub led: u64,
     pub subscribing: Subscribing,
     pub geo: geo::Geo,
+    pub tenancy: Tenancy,
     /// The latency of a request for a topic.
     pub distance: std::time::Duration,
     /// A node's processing time per batch of a stream, regardless of size.
@@ -87,6 +91,8 @@ pub struct State {
 pub struct Node {
     pub number: u64,
     pub cluster: FakeCluster,
+    /// The `authorization` header of the stream that is being served.
+    authorization: Option<String>,
 }
 
 impl FakeCluster {
@@ -101,8 +107,10 @@ impl FakeCluster {
         let (changes, _) = watch::channel(0);
         let cluster = FakeCluster { addresses, state: Arc::new(Mutex::new(state)), changes };
         for (listener, number) in listeners.into_iter().zip(1..) {
-            let node = Node { number, cluster: cluster.clone() };
+            let node = Node { number, cluster: cluster.clone(), authorization: None };
+            let gate = cluster.clone();
             let router = tonic::transport::Server::builder()
+                .layer(InterceptorLayer::new(move |request: tonic::Request<()>| gate.admit(request)))
                 .add_service(MetadataServiceServer::new(node.clone()))
                 .add_service(PublishServiceServer::new(node.clone()).max_decoding_message_size(8 << 20))
                 .add_service(ReadServiceServer::new(node.clone()))
@@ -184,9 +192,13 @@ impl Node {
         &self.cluster.addresses[node as usize - 1]
     }
 
-    /// A dead node answers every request with a broken connection.
+    /// A dead node answers every request with a broken connection, and a stream ends when its token is refused.
     pub fn alive(&self) -> Result<(), tonic::Status> {
-        match self.cluster.state.lock().down.contains(&self.number) {
+        let state = self.cluster.state.lock();
+        if let Some(authorization) = &self.authorization {
+            state.tenancy.check(authorization)?;
+        }
+        match state.down.contains(&self.number) {
             true => Err(tonic::Status::unavailable("connection reset")),
             false => Ok(()),
         }

@@ -32,6 +32,9 @@ impl Node {
         let nodes = self.cluster.addresses.len() as u64;
         let mut state = self.cluster.state.lock();
         state.batches_received += 1;
+        if let Some(refusal) = state.tenancy.refusal.clone() {
+            return Outcome::Answer(Err(refusal));
+        }
         let down = state.down.clone();
         let rolled = state.dice.as_mut().map_or(Fault::Pass, |dice| dice.roll());
         let partition = match state.partition(topic, number) {
@@ -107,7 +110,14 @@ impl PublishService for Node {
             }
         };
         let producer_id = Bytes::copy_from_slice(&producer.0);
-        Ok(Response::new(OpenProducerResponse { producer_id, epoch, opened_at_ms: id }))
+        let (publish_bytes_limit, publish_messages_limit) = (state.tenancy.publish_bytes_limit, None);
+        Ok(Response::new(OpenProducerResponse {
+            producer_id,
+            epoch,
+            opened_at_ms: id,
+            publish_bytes_limit,
+            publish_messages_limit,
+        }))
     }
 
     async fn publish(&self, request: Request<PublishRequest>) -> Result<Response<PublishResponse>, Status> {
@@ -132,7 +142,9 @@ impl PublishService for Node {
         };
         match self.publish_one(&request.topic, request.partition.unwrap_or(0), batch, request.accept_redirect)
         {
-            Outcome::Answer(Ok(ack)) => Ok(Response::new(PublishResponse { ack: Some(ack) })),
+            Outcome::Answer(Ok(ack)) => {
+                Ok(Response::new(PublishResponse { ack: Some(ack), throttled: None }))
+            }
             Outcome::Answer(Err(failure)) => Err(failure.into()),
             Outcome::Break => Err(Status::unavailable("connection reset")),
             Outcome::Silence => std::future::pending().await,
@@ -150,9 +162,8 @@ impl PublishService for Node {
             self.cluster.with(|state| state.opens_in_vain += 1);
             return std::future::pending().await;
         }
-        let mut inbound = request.into_inner();
+        let (node, mut inbound) = (self.serving(&request), request.into_inner());
         let (out, answers) = mpsc::unbounded_channel();
-        let node = self.clone();
         tokio::spawn(async move {
             let mut changes = node.cluster.changes.subscribe();
             let Ok(Some(PublishStreamRequest { request: Some(Kind::Open(open)) })) = inbound.message().await
@@ -160,8 +171,9 @@ impl PublishService for Node {
                 return;
             };
             let credit_bytes = node.cluster.with(|state| state.credit_bytes);
-            let opened = PublishOpened { credit_bytes, inflight_batches_max: 32 };
-            let _ = out.send(Ok(PublishStreamResponse { response: Some(Answer::Opened(opened)) }));
+            let respond =
+                |answer: Answer| drop(out.send(Ok(PublishStreamResponse { response: Some(answer) })));
+            respond(Answer::Opened(PublishOpened { credit_bytes, inflight_batches_max: 32 }));
             let mut unanswered_bytes = 0;
             loop {
                 let next = tokio::select! {
@@ -182,6 +194,7 @@ impl PublishService for Node {
                 if !round.is_zero() {
                     tokio::time::sleep(round).await;
                 }
+                node.throttle(|report| respond(Answer::Throttled(report))).await;
                 let answer =
                     match node.publish_one(&open.topic, sent.partition, sent.batch, open.accept_redirect) {
                         Outcome::Answer(Ok(ack)) => {
@@ -199,7 +212,7 @@ impl PublishService for Node {
                             return;
                         }
                     };
-                let _ = out.send(Ok(PublishStreamResponse { response: Some(answer) }));
+                respond(answer);
             }
         });
         Ok(Response::new(UnboundedReceiverStream::new(answers)))

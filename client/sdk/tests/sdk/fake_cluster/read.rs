@@ -122,7 +122,7 @@ impl Node {
                     }
                 }
                 Step::Break => {
-                    let _ = out.send(Err(Status::unavailable("connection reset"))).await;
+                    let _ = out.send(Err(self.breakage())).await;
                     return;
                 }
                 Step::End => return,
@@ -141,10 +141,10 @@ impl ReadService for Node {
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         self.alive()?;
-        let request = request.into_inner();
+        let (node, request) = (self.serving(&request), request.into_inner());
         let begin = self.begin(&request)?;
         let (out, responses) = mpsc::channel(2);
-        tokio::spawn(self.clone().serve(request, begin, out));
+        tokio::spawn(node.serve(request, begin, out));
         Ok(Response::new(ReceiverStream::new(responses)))
     }
 

@@ -370,7 +370,7 @@ impl Seat {
             };
             let outcome = said.map_or(Ok(()), |said| self.say(said)).and_then(|()| self.go_on());
             if outcome.is_err() {
-                let _ = self.out.send(Err(Status::unavailable("connection reset")));
+                let _ = self.out.send(Err(self.node.breakage()));
                 return;
             }
         }
@@ -386,9 +386,8 @@ impl SubscribeService for Node {
         request: Request<Streaming<SubscribeRequest>>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         self.alive()?;
-        let mut inbound = request.into_inner();
+        let (node, mut inbound) = (self.serving(&request), request.into_inner());
         let (out, responses) = mpsc::unbounded_channel();
-        let node = self.clone();
         tokio::spawn(async move {
             let Ok(Some(SubscribeRequest { request: Some(Said::Open(open)) })) = inbound.message().await
             else {
