@@ -20,7 +20,7 @@ mod units;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use meridian_cli::GlobalArgs;
+use meridian_cli::{Console, GlobalArgs};
 
 pub use failure::BenchError;
 pub use floor::store::{OpenStore, Store};
@@ -41,6 +41,9 @@ pub enum BenchCommand {
 
 /// Runs a command on the standard streams. `open_store` opens the engine that `floor` measures.
 pub async fn run(command: BenchCommand, global: GlobalArgs, open_store: OpenStore) -> ExitCode {
+    if !matches!(command, BenchCommand::Floor(_)) {
+        global.warn_if_token_is_exposed(&mut Console::standard());
+    }
     let outcome = match command {
         BenchCommand::Publish(args) => Box::pin(publish::run(args, &global)).await,
         BenchCommand::Consume(args) => Box::pin(consume::run(args, &global)).await,

@@ -7,15 +7,18 @@ mod console;
 mod failure;
 mod geo;
 mod global;
+mod grant;
 mod namespace;
 mod node;
 mod publish;
+mod quota;
 mod read;
 mod status;
 mod subscribe;
 mod subscription;
 mod table;
 mod tenant;
+mod token;
 mod topic;
 pub mod units;
 mod upgrade;
@@ -40,6 +43,20 @@ pub enum ClientCommand {
     /// Create, list and delete tenants
     #[command(subcommand)]
     Tenant(tenant::TenantCommand),
+    /// Create, list and revoke API tokens
+    #[command(subcommand)]
+    Token(token::TokenCommand),
+    /// Allow a principal to produce, consume or administer
+    Grant(grant::GrantArgs),
+    /// Remove a grant. Open streams that depend on it end within 5 s
+    Revoke(grant::GrantArgs),
+    /// List the grants that you administer
+    Grants(grant::GrantsArgs),
+    /// Show your principal and its grants
+    Whoami,
+    /// Set, remove and show the quotas of tenants, namespaces and topics
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
     /// Create, list and delete namespaces, and set their regions and policies
     #[command(subcommand)]
     Namespace(namespace::NamespaceCommand),
@@ -103,11 +120,21 @@ fn opened_resource(command: &ClientCommand) -> Option<String> {
 }
 
 async fn execute(command: ClientCommand, global: &GlobalArgs, console: &mut Console) -> Result<(), Failure> {
+    if matches!(command, ClientCommand::Token(token::TokenCommand::Generate)) {
+        return token::generate(global, console);
+    }
+    global.warn_if_token_is_exposed(console);
     let client = global.connect().await?;
     match command {
         ClientCommand::Topic(command) => topic::run(command, &client, global, console).await,
         ClientCommand::Subscription(command) => subscription::run(command, &client, global, console).await,
         ClientCommand::Tenant(command) => tenant::run(command, &client, global, console).await,
+        ClientCommand::Token(command) => token::run(command, &client, global, console).await,
+        ClientCommand::Grant(args) => grant::grant(args, &client, global, console).await,
+        ClientCommand::Revoke(args) => grant::revoke(args, &client, global, console).await,
+        ClientCommand::Grants(args) => grant::list(args, &client, global, console).await,
+        ClientCommand::Whoami => grant::whoami(&client, global, console).await,
+        ClientCommand::Quota(command) => quota::run(command, &client, global, console).await,
         ClientCommand::Namespace(command) => namespace::run(command, &client, global, console).await,
         ClientCommand::Geo(command) => geo::run(command, &client, global, console).await,
         ClientCommand::Publish(args) => Box::pin(publish::run(args, &client, global, console)).await,

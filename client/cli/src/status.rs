@@ -34,7 +34,7 @@ pub(crate) async fn run(
         tokio::time::timeout(METADATA_TIMEOUT, topics(client)),
         tokio::time::timeout(METADATA_TIMEOUT, admin.upgrade_status()),
     );
-    // A node that predates feature levels rejects this call; the rest of its status is still valid.
+    // A node that predates feature levels rejects this call, and only cluster administrators may make it.
     let levels = levels.ok().and_then(Result::ok);
     let topics = match topics {
         Ok(Ok(topics)) => Some(topics),

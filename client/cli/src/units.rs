@@ -123,6 +123,12 @@ pub(crate) fn human_bytes(bytes: u64) -> String {
     ByteSize::b(bytes).display().iec().to_string()
 }
 
+/// Formats a time in RFC 3339, to the second. Times after the year 9999, which that cannot express, are capped.
+pub(crate) fn human_time(time: UnixMs) -> String {
+    const LAST_MS: u64 = 253_402_300_799_000;
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time.0.min(LAST_MS))).to_string()
+}
+
 /// Formats milliseconds as a duration, such as `7days`.
 pub(crate) fn human_age(ms: u64) -> String {
     humantime::format_duration(Duration::from_millis(ms)).to_string()
@@ -173,5 +179,6 @@ mod tests {
     fn sizes_and_ages_are_formatted() {
         assert_eq!((human_bytes(1023).as_str(), human_bytes(1_784_866).as_str()), ("1023 B", "1.7 MiB"));
         assert_eq!(human_age(90_000), "1m 30s");
+        assert_eq!(human_time(UnixMs(2_500)), "1970-01-01T00:00:02Z");
     }
 }

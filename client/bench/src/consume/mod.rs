@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use meridian_cli::GlobalArgs;
+use meridian_cli::{Console, GlobalArgs};
 use meridian_sdk::Consumer;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -55,7 +55,11 @@ pub(crate) async fn run(args: ConsumeArgs, global: &GlobalArgs) -> Result<(), Be
     let topic = args.topic.clone().unwrap_or_else(unique_topic_name);
     let there = match args.there.is_empty() {
         true => client.clone(),
-        false => GlobalArgs { server: args.there.clone(), ..global.clone() }.connect().await?,
+        false => {
+            let there = GlobalArgs { server: args.there.clone(), ..global.clone() };
+            there.warn_if_token_is_exposed(&mut Console::standard());
+            there.connect().await?
+        }
     };
     let target = Target { client, there, topic, timeout: global.timeout };
     target.create(&args).await?;

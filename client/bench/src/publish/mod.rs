@@ -4,6 +4,7 @@ pub(crate) mod bodies;
 pub(crate) mod lead;
 pub(crate) mod ledger;
 pub(crate) mod load;
+mod quota;
 mod report;
 mod verify;
 
@@ -74,7 +75,8 @@ pub struct PublishArgs {
     /// Maximum unacked messages per producer [default: limited by --buffer]
     #[arg(long, value_name = "MESSAGES", value_parser = clap::value_parser!(u32).range(1..))]
     in_flight: Option<u32>,
-    /// Maximum unacked bytes per producer [default: 128 KiB per partition, between 32 and 128 MiB]
+    /// Maximum unacked bytes per producer [default: 128 KiB per partition, between 32 and 128 MiB; less under a
+    /// rate quota]
     #[arg(long, value_name = "BYTES", value_parser = units::size)]
     buffer: Option<usize>,
     /// Maximum batch size
@@ -135,6 +137,9 @@ pub(crate) async fn run(mut args: PublishArgs, global: &GlobalArgs) -> Result<()
         };
         client.admin().create_topic(new).await?;
     }
+    if args.buffer.is_none() {
+        args.buffer = quota::buffer_bytes(&client, &topic, args.producers, args.size).await;
+    }
     let interrupted = async {
         let _ = tokio::signal::ctrl_c().await;
         Err(BenchError::Local("interrupted".into()))
@@ -179,7 +184,11 @@ async fn measure(
     });
     let tally = Arc::new(Tally::new());
     let bar = progress(plan.end - begin);
-    load::run(&plan, &tally, producers).await?;
+    let (watched, mut throttled) = (producers.clone(), None);
+    tokio::select! {
+        loaded = load::run(&plan, &tally, producers) => loaded?,
+        () = quota::watch(watched, &mut throttled) => {}
+    }
     let answered = plan.end.elapsed();
     bar.finish_and_clear();
     let verified = match args.verify {
@@ -189,7 +198,7 @@ async fn measure(
             Some(verify::verify(client, topic, args.partitions, Arc::clone(&plan), &ledger).await?)
         }
     };
-    Ok(Report::new(args, topic, &tally, answered, verified))
+    Ok(Report::new(args, topic, &tally, answered, throttled, verified))
 }
 
 async fn open(

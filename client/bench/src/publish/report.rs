@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::load::Tally;
+use super::quota::ThrottledBy;
 use super::verify::Verified;
 use super::{CodecArg, PublishArgs};
 use crate::BenchError;
@@ -44,6 +45,8 @@ pub(super) struct Report {
     errors: BTreeMap<&'static str, u64>,
     /// Seconds from the end of the run to the last outcome.
     last_answer_s: f64,
+    /// The rate quota that slowed the run, if any.
+    throttled: Option<ThrottledBy>,
     verified: Option<Verified>,
 }
 
@@ -53,6 +56,7 @@ impl Report {
         topic: &str,
         tally: &Tally,
         answered: Duration,
+        throttled: Option<ThrottledBy>,
         verified: Option<Verified>,
     ) -> Self {
         let ledger = tally.ledger.lock();
@@ -86,6 +90,7 @@ impl Report {
             duplicates: ledger.duplicates,
             errors: ledger.errors.clone(),
             last_answer_s: answered.as_secs_f64(),
+            throttled,
             verified,
         }
     }
@@ -102,6 +107,9 @@ impl Report {
                 self.messages_per_s, self.mb_per_s, self.duration_s
             ),
         );
+        if let Some(ThrottledBy { quota, resource, limit }) = &self.throttled {
+            table.row("throttled", format!("by the {quota} quota of {resource} ({limit} per second)"));
+        }
         let from = match self.latency_from {
             "intended" => "latency from scheduled send",
             _ => "service latency",

@@ -3,6 +3,7 @@
 mod outcome;
 mod reach;
 mod source;
+mod throttle;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -106,10 +107,17 @@ pub(crate) async fn run(
     let producer = builder.build().await?;
     let bar = progress(&source, console);
     let started = Instant::now();
-    let collector = Collector::start();
-    let input = feed(&mut source, &producer, &collector, &bar).await;
-    let delivered = collector.finish().await;
+    let publishing = Box::pin(async {
+        let collector = Collector::start();
+        let input = feed(&mut source, &producer, &collector, &bar).await;
+        tokio::select! {
+            delivered = collector.finish() => Ok((input, delivered)),
+            failure = throttle::abandoned(&producer) => Err(failure),
+        }
+    });
+    let published = throttle::report(publishing, &producer, &bar, global.output, console).await;
     bar.finish_and_clear();
+    let (input, delivered) = published?;
     let (mut human, mut json) = delivered.summary(&args.topic, started.elapsed());
     let elsewhere = args.reach.wait(client, &args.topic, &delivered.last).await;
     if let Ok(Some((also, reached))) = &elsewhere {
@@ -128,6 +136,10 @@ async fn ensure_topic(args: &PublishArgs, client: &Client) -> Result<(), Failure
     match client.admin().create_topic(NewTopic::new(&args.topic, args.partitions)).await {
         Ok(_) => Ok(()),
         Err(error) if error.refusal() == Some(Reason::AlreadyExists) => Ok(()),
+        // Someone who may only publish has no need to create a topic that exists.
+        Err(error) if matches!(error.refusal(), Some(Reason::PermissionDenied | Reason::QuotaExceeded)) => {
+            client.lookup(&args.topic).await.map(drop).map_err(|_| error.into())
+        }
         Err(error) => Err(error.into()),
     }
 }

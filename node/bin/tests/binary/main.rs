@@ -20,6 +20,7 @@ mod serve;
 mod stalled_consumers;
 mod stalled_readers;
 mod subscriptions;
+mod tenants;
 mod test_ca;
 mod tls;
 mod upgrade;

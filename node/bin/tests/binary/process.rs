@@ -25,6 +25,11 @@ pub(crate) fn run(arguments: &[&str]) -> Output {
     meridian().args(arguments).output().expect("setpriv of util-linux is installed")
 }
 
+/// Runs a command to completion with `token` in the environment variable `MERIDIAN_TOKEN`.
+pub(crate) fn run_with_token(token: &str, arguments: &[&str]) -> Output {
+    meridian().env("MERIDIAN_TOKEN", token).args(arguments).output().expect("it starts")
+}
+
 /// Runs a command to completion with `input` on its standard input.
 pub(crate) fn run_with(arguments: &[&str], input: &[u8]) -> Output {
     let mut command = meridian();
