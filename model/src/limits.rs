@@ -161,6 +161,14 @@ pub const TOKENS_TENANT_MAX: usize = 500;
 pub const GRANTS_TENANT_MAX: usize = 1_000;
 /// The maximum number of quotas of a tenant and its resources.
 pub const QUOTAS_TENANT_MAX: usize = 500;
+/// The maximum number of quotas in a node's report to the quota coordinator.
+pub const QUOTA_REPORT_KEYS_MAX: usize = 12_288;
+/// The maximum number of held producer and connection slots in such a report.
+pub const QUOTA_REPORT_SLOTS_MAX: usize = 100_000;
+/// The maximum number of wanted slots in such a report. Further ones wait for the next.
+pub const QUOTA_REPORT_WANTED_MAX: usize = 4_096;
+/// The maximum number of partition sizes in such a report. Further ones wait for the next.
+pub const QUOTA_REPORT_PARTITIONS_MAX: usize = 16_384;
 /// The longest lifetime of an API token that expires: ten years.
 pub const TOKEN_LIFETIME_MS_MAX: u64 = 3_660 * 24 * 3_600_000;
 

@@ -6,30 +6,36 @@ mod homes;
 mod ingress;
 mod last_contact;
 mod led_partitions;
+mod link_tokens;
 mod peer_service;
 mod progress;
 mod service;
+mod shares;
 #[cfg(test)]
 mod tests;
 mod transport;
 mod tunnel;
 mod wire;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use meridian_api::{Audit, Origins};
 use meridian_cluster::routing::Routing;
 use meridian_geo_link::{LinkReceiver, LinkSenders, PublishStats, ReceiverConfig, SenderContext};
-use meridian_model::Clock;
 use meridian_model::limits::RPC_BYTES_MAX;
+use meridian_model::{Clock, Region};
 use meridian_net::listen::Bound;
 use meridian_net::servers::{self, Lifecycle};
 use meridian_net::tls::Tls;
 use meridian_proto::geo::audit_service_server::AuditServiceServer;
 use meridian_proto::geo::geo_service_server::GeoServiceServer;
+use meridian_proto::geo::share_service_server::ShareServiceServer;
 use meridian_proto::internal::audit_peer_service_server::AuditPeerServiceServer;
 use meridian_proto::internal::geo_peer_service_server::GeoPeerServiceServer;
+use meridian_proto::internal::share_peer_service_server::SharePeerServiceServer;
+use meridian_quota::Quotas;
 use meridian_raft::transport::{Dial, Links};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -43,6 +49,8 @@ use led_partitions::LedPartitions;
 pub use peer_service::GeoPeer;
 pub use progress::ReplicationProgress;
 use service::LinkService;
+pub use shares::SharePeer;
+use shares::{GlobalLimits, RegionShareService};
 use transport::GrpcTransport;
 use tunnel::Tunnels;
 pub use wire::{covered, covered_from};
@@ -63,10 +71,14 @@ pub struct ReplicatorParts {
     pub dial: Arc<dyn Dial>,
     /// Statistics of local publishes, to which the sending of a backlog yields.
     pub publishing: Arc<PublishStats>,
+    /// Measures this region's demand for each global limit.
+    pub quotas: Arc<Quotas>,
     /// The wall clock.
     pub clock: Arc<dyn Clock>,
     /// The node's TLS state. `None`: links use plaintext.
     pub tls: Option<Arc<Tls>>,
+    /// The files with the tokens to present to regions whose links store none.
+    pub link_token_files: BTreeMap<Region, PathBuf>,
     /// The limits of the geo listener.
     pub limits: meridian_config::LimitsConfig,
     /// The data directory, if there is one.
@@ -85,6 +97,8 @@ pub struct Replicator {
     pub peer_service: GeoPeerServiceServer<GeoPeer>,
     /// Handles audit requests from other nodes. Served on the raft listener.
     pub audit_peer_service: AuditPeerServiceServer<AuditPeer>,
+    /// Receives other regions' use of global limits, which other nodes forward. Served on the raft listener.
+    pub share_peer_service: SharePeerServiceServer<SharePeer>,
     /// Runs audits for the admin API.
     pub auditor: Auditor,
     /// The background tasks.
@@ -127,17 +141,26 @@ pub fn start(parts: ReplicatorParts, life: &Lifecycle) -> Replicator {
         audit: Arc::clone(&parts.audit),
     });
     let transport = Arc::new(GrpcTransport { dial: Arc::clone(&parts.dial), tls: parts.tls.clone() });
+    let limits = GlobalLimits::new(&parts, directory.clone(), Arc::clone(&transport));
+    let share_peer_service = SharePeerServiceServer::new(SharePeer(Arc::clone(&limits)));
     let auditor = Auditor { replicas: Arc::clone(&replicas), directory: directory.clone(), transport };
     let audit_peer_service = AuditPeerServiceServer::new(AuditPeer(replicas));
+    let tokens = link_tokens::TokenFiles::new(&parts.link_token_files);
     let tasks = vec![
-        life.supervisor.spawn("geo directory", directory::track(control, named)),
-        life.supervisor.spawn("geo replication", run(parts, ingress, auditor.clone(), life.clone())),
+        life.supervisor.spawn("geo directory", directory::track(control, tokens, named)),
+        life.supervisor.spawn("geo replication", run(parts, ingress, auditor.clone(), limits, life.clone())),
     ];
-    Replicator { peer_service, audit_peer_service, auditor, tasks }
+    Replicator { peer_service, audit_peer_service, share_peer_service, auditor, tasks }
 }
 
-/// Waits until the cluster has a region, then runs the senders and the geo listener.
-async fn run(parts: ReplicatorParts, ingress: Arc<RegionIngress>, auditor: Auditor, life: Lifecycle) {
+/// Waits until the cluster has a region, then runs the senders, the geo listener and the leasing of global limits.
+async fn run(
+    parts: ReplicatorParts,
+    ingress: Arc<RegionIngress>,
+    auditor: Auditor,
+    limits: Arc<GlobalLimits>,
+    life: Lifecycle,
+) {
     let Auditor { replicas, directory: mut named, transport } = auditor;
     let Ok(first) = named.wait_for(Option::is_some).await.map(|named| named.clone()) else { return };
     let Some(first) = first else { return };
@@ -174,15 +197,12 @@ async fn run(parts: ReplicatorParts, ingress: Arc<RegionIngress>, auditor: Audit
     let _server = parts.listener.map(|bound| {
         let audits =
             AuditServiceServer::new(RegionAuditService { receiver: Arc::clone(&receiver), replicas });
+        let shares = RegionShareService { receiver: Arc::clone(&receiver), limits: Arc::clone(&limits) };
         let service =
             GeoServiceServer::new(LinkService { receiver }).max_decoding_message_size(RPC_BYTES_MAX);
         let router = servers::for_regions(&parts.limits).add_service(service).add_service(audits);
-        AbortOnDrop(servers::run(
-            servers::geo_acceptor(&parts.limits, parts.tls.as_ref()),
-            router,
-            bound,
-            &life,
-        ))
+        let acceptor = servers::geo_acceptor(&parts.limits, parts.tls.as_ref());
+        AbortOnDrop(servers::run(acceptor, router.add_service(ShareServiceServer::new(shares)), bound, &life))
     });
     let follow = async {
         while named.changed().await.is_ok() {
@@ -197,6 +217,7 @@ async fn run(parts: ReplicatorParts, ingress: Arc<RegionIngress>, auditor: Audit
         () = senders.run() => {}
         () = led_partitions::track(registry, control, led_sender) => {}
         () = save_last_contact => {}
+        () = limits.run() => {}
     }
 }
 

@@ -7,8 +7,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::StreamExt;
-use meridian_geo_link::{LinkStream, LinkTransport, LinkTransportError, ReceiverMessage, STREAM_MESSAGES};
+use meridian_geo_link::{
+    Hello, LinkStream, LinkTransport, LinkTransportError, PROTOCOL_VERSION, ReceiverMessage, Regions,
+    STREAM_MESSAGES,
+};
 use meridian_model::limits::RPC_BYTES_MAX;
+use meridian_model::link::Link;
 use meridian_model::{NodeId, Region};
 use meridian_net::tls::Tls;
 use meridian_proto::geo as pb;
@@ -63,6 +67,18 @@ impl LinkTransport for GrpcTransport {
         let responses = client.link(requests).await.map_err(|status| transport_error(&status))?;
         tokio::spawn(listen(responses.into_inner(), incoming));
         Ok(LinkStream { outgoing: said, incoming: heard })
+    }
+}
+
+/// The credentials of a unary call over `link`.
+pub(crate) fn hello(regions: &Regions, link: &Link) -> Hello {
+    Hello {
+        version: PROTOCOL_VERSION,
+        from: regions.here.clone(),
+        to: link.region.clone(),
+        cluster: regions.cluster,
+        token: link.tokens.shown.clone(),
+        level: regions.level,
     }
 }
 

@@ -23,12 +23,14 @@ const PUBLIC: [&str; 11] = [
     "meridian/admin/v1/subscription.proto",
 ];
 /// The protocols between nodes and between regions.
-const INTERNAL: [&str; 5] = [
+const INTERNAL: [&str; 7] = [
     "meridian/internal/v1/audit.proto",
     "meridian/internal/v1/peer.proto",
     "meridian/internal/v1/quota.proto",
+    "meridian/internal/v1/share.proto",
     "meridian/geo/v1/audit.proto",
     "meridian/geo/v1/geo.proto",
+    "meridian/geo/v1/share.proto",
 ];
 
 /// Writes `proto/src/generated`, or compares it with what would be written.

@@ -33,6 +33,18 @@ impl LinkReceiver {
         Ok(hello)
     }
 
+    /// Authenticates the region that makes a unary call. Rejections are counted.
+    pub fn authenticate_call(
+        &self,
+        certificate: &PeerCertificate,
+        hello: &Hello,
+    ) -> Result<(), StreamRejection> {
+        let regions = self.directory.borrow().clone();
+        authenticate(&regions, certificate, hello).inspect_err(|why| {
+            self.count(|counts| *counts.dismissed.entry(why.reason()).or_default() += 1);
+        })
+    }
+
     /// Checks that a region may audit `topic`: it must authenticate, and the topic must be replicated in both regions.
     /// Rejections are counted.
     pub fn authorize_audit(

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_cluster::failures::of_route;
-use meridian_geo_link::{Hello, LinkReceiver, PROTOCOL_VERSION, PartitionName, PeerCertificate, Regions};
+use meridian_geo_link::{LinkReceiver, PartitionName, PeerCertificate, Regions};
 use meridian_geo_protocol::audit::{AskHeads, Heads};
 use meridian_model::home::TopicClaim;
 use meridian_model::limits::RPC_BYTES_MAX;
-use meridian_model::link::Link;
 use meridian_model::{LogId, Region, TopicName};
 use meridian_net::acceptor::Peer;
 use meridian_proto::geo as pb;
@@ -19,7 +18,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::ReplicaAudit;
-use crate::transport::GrpcTransport;
+use crate::transport::{GrpcTransport, hello};
 use crate::wire;
 
 /// How long the other region may take to respond.
@@ -143,17 +142,6 @@ impl RemotePartition {
             }
             None => unreachable(region, status.message()),
         }
-    }
-}
-
-fn hello(regions: &Regions, link: &Link) -> Hello {
-    Hello {
-        version: PROTOCOL_VERSION,
-        from: regions.here.clone(),
-        to: link.region.clone(),
-        cluster: regions.cluster,
-        token: link.tokens.shown.clone(),
-        level: regions.level,
     }
 }
 

@@ -15,7 +15,7 @@ use super::{HomeStatus, Subject, TenantHome};
 impl ControlMachine {
     /// The region from which `to` receives a home's metadata: its upstream for the home's messages or, if there is
     /// none, its first hop towards the home.
-    pub(super) fn metadata_source<'a>(&'a self, home: &'a Region, to: &'a Region) -> Option<&'a Region> {
+    pub(crate) fn metadata_source<'a>(&'a self, home: &'a Region, to: &'a Region) -> Option<&'a Region> {
         if home == to {
             return None;
         }
