@@ -132,7 +132,8 @@ pub(crate) async fn run(args: DevArgs, cleanup: &mut Cleanup) -> ExitCode {
 async fn run_cluster(args: &DevArgs, opened: &mut Vec<Opened>) -> Result<(), ServeError> {
     let stop_signal = serve::stop_signal().map_err(ServeError::Signals)?;
     let budget = Budget::claim(&args.config(0, 1), usize::from(args.regions) * args.nodes as usize)?;
-    let token = args.bootstrap_token()?;
+    let path = args.token_file().display().to_string();
+    let token = args.bootstrap_token().map_err(|error| ServeError::BootstrapToken { path, error })?;
     let token = token.as_deref();
     let mut nodes = Vec::new();
     for region in 0..args.regions {

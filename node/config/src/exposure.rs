@@ -70,7 +70,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
     let warning = |field: &str| match field {
         "listen.raft" => {
             "AUTHENTICATION CAN BE BYPASSED: listen.raft is beyond loopback without TLS, and whoever \
-                          connects to it is trusted as a node. Add a `[tls]` section"
+             connects to it is trusted as a node. Add a `[tls]` section"
                 .to_string()
         }
         _ => format!(

@@ -10,10 +10,9 @@ use meridian_model::access::token_from;
 
 use super::DevArgs;
 use crate::output::outln;
-use crate::serve::ServeError;
 
 impl DevArgs {
-    fn token_file(&self) -> PathBuf {
+    pub(super) fn token_file(&self) -> PathBuf {
         self.data.join("bootstrap.token")
     }
 
@@ -24,15 +23,12 @@ impl DevArgs {
     }
 
     /// The token of an earlier run, or a new one. `None` without `--auth`.
-    pub(super) fn bootstrap_token(&self) -> Result<Option<String>, ServeError> {
+    pub(super) fn bootstrap_token(&self) -> io::Result<Option<String>> {
         if !self.auth {
             return Ok(None);
         }
-        let path = self.token_file();
-        let token = fs::create_dir_all(&self.data).and_then(|()| read_or_create(&path));
-        token
-            .map(Some)
-            .map_err(|error| ServeError::BootstrapToken { path: path.display().to_string(), error })
+        fs::create_dir_all(&self.data)?;
+        read_or_create(&self.token_file()).map(Some)
     }
 
     /// Prints `heading`, which introduces the example commands, and how to use the token if there is one.
