@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use meridian_api::AppendPermit;
 use meridian_cluster::forward::{Forwarder, moved, unreachable};
 use meridian_cluster::routing::Routing;
 use meridian_model::{GroupId, NodeId};
 use meridian_proto::v1::PublishBatch;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 
 use crate::relay::{ForwardedBatch, Relay, RelayOutcome, RelayReport, ResponseSender, fail};
 
@@ -62,7 +63,7 @@ impl ForwardedStream {
         &mut self,
         (group, node): (GroupId, NodeId),
         batch: PublishBatch,
-        share: Option<OwnedSemaphorePermit>,
+        share: AppendPermit,
     ) {
         let route = self.routes.entry(batch.partition).or_insert(Route { node, batches: 0 });
         route.batches += 1;

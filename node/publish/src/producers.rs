@@ -68,7 +68,12 @@ impl Producers {
             fenced?;
         }
         let opened_at_ms = self.links.clocks().now().0;
-        Ok(OpenProducerResponse { producer_id: producer.0.to_vec().into(), epoch, opened_at_ms })
+        Ok(OpenProducerResponse {
+            producer_id: producer.0.to_vec().into(),
+            epoch,
+            opened_at_ms,
+            ..Default::default()
+        })
     }
 
     fn unnamed(&self) -> OpenProducerResponse {
@@ -76,7 +81,12 @@ impl Producers {
         let producer =
             ProducerId::from_u128(high << 64 | u128::from(meridian_raft::runtime::next_random()) | 1);
         let opened_at_ms = self.links.clocks().now().0;
-        OpenProducerResponse { producer_id: producer.0.to_vec().into(), epoch: 1, opened_at_ms }
+        OpenProducerResponse {
+            producer_id: producer.0.to_vec().into(),
+            epoch: 1,
+            opened_at_ms,
+            ..Default::default()
+        }
     }
 
     /// Commits the fence in one partition, through its leader on this node or another.

@@ -75,13 +75,27 @@ impl Publisher {
         opened_at: UnixMs,
     ) -> Result<Outcome, PublishError> {
         let route = self.route(topic, partition)?;
-        let admitted = self.admit(batch)?;
-        self.check_regions(topic, &admitted)?;
-        self.append(route, admitted, opened_at).await
+        let admitted = self.admit(topic, batch)?;
+        self.append(route, admitted, opened_at, ()).await
     }
 
-    fn admit(&self, batch: Bytes) -> Result<Admitted, PublishError> {
-        Ok(self.admission.admit(batch)?)
+    /// Verifies a batch and its regions, and takes its size from the in-flight budget.
+    pub(crate) fn admit(&self, topic: &TopicName, batch: Bytes) -> Result<Admitted, PublishError> {
+        let admitted = self.admission.admit(batch)?;
+        self.check_regions(topic, &admitted)?;
+        Ok(admitted)
+    }
+
+    /// Repeats the checks whose results can change while a batch waits.
+    pub(crate) fn recheck(
+        &self,
+        topic: &TopicName,
+        partition: u32,
+        admitted: &Admitted,
+    ) -> Result<Route, PublishError> {
+        let route = self.route(topic, partition)?;
+        self.check_regions(topic, admitted)?;
+        Ok(route)
     }
 
     fn check_regions(&self, topic: &TopicName, admitted: &Admitted) -> Result<(), RegionsError> {
@@ -91,7 +105,8 @@ impl Publisher {
         }
     }
 
-    fn route(&self, topic: &TopicName, partition: u32) -> Result<Route, PublishError> {
+    /// The route of a partition that can be appended to on this node.
+    pub(crate) fn route(&self, topic: &TopicName, partition: u32) -> Result<Route, PublishError> {
         let route = self.routes.route(topic, partition)?;
         match route.leader {
             Leader::Elsewhere(node) => Err(PublishError::Elsewhere { group: route.group, node }),
@@ -101,16 +116,18 @@ impl Publisher {
         }
     }
 
-    async fn append(
+    /// Queues an admitted batch. `held` is dropped when the append completes.
+    pub(crate) async fn append(
         &self,
         route: Route,
         admitted: Admitted,
         opened_at: UnixMs,
+        held: impl Send + Sync + 'static,
     ) -> Result<Outcome, PublishError> {
         let count = admitted.batch().header().count;
         let (batch, permit) = admitted.into_parts();
         // The log holds the permit, because the batch stays queued even if the caller goes away.
-        let ticket = self.log.append(route.group, batch, opened_at, Box::new(permit)).await?;
+        let ticket = self.log.append(route.group, batch, opened_at, Box::new((permit, held))).await?;
         Ok(Box::pin(async move {
             let appended = ticket.await?;
             Ok(Published { log: route.log, base: appended.base, count, duplicate: appended.duplicate })

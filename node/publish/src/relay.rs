@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_api::AppendPermit;
 use meridian_cluster::forward::{
     Forwarder, broken, forwarded, may_retry_elsewhere, moved, named, not_found_as_unavailable, unreachable,
 };
@@ -18,7 +19,7 @@ use meridian_proto::v1::{
     ErrorReason, Failure, PublishBatch, PublishBatchFailure, PublishOpen, PublishStreamRequest,
     PublishStreamResponse,
 };
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
@@ -33,7 +34,7 @@ pub(super) struct ForwardedBatch {
     pub(super) group: GroupId,
     pub(super) batch: PublishBatch,
     /// The batch's share of the byte budget, held until it has a response.
-    pub(super) _share: Option<OwnedSemaphorePermit>,
+    pub(super) _share: AppendPermit,
     /// Whether the batch has already followed a redirect.
     pub(super) redirected: bool,
 }
@@ -182,6 +183,8 @@ impl Relay {
                     }
                 }
                 () = self.given_up(), if !self.unanswered.is_empty() => return,
+                // The client's stream has failed. Closing this one makes the leader drop the batches that wait there.
+                () = self.returns.closed() => return,
             }
         }
     }
@@ -214,6 +217,7 @@ impl Relay {
             Some(Answer::Failure(failure)) => {
                 (self.unanswered.remove(&failure.correlation), RelayOutcome::Answered)
             }
+            Some(Answer::Throttled(_)) => (None, RelayOutcome::Answered),
             _ => return true,
         };
         let heard = self.answers.send(Ok(answer)).await.is_ok();

@@ -370,7 +370,7 @@ impl Wiring {
                 tasks.push(servers::run(servers::admin_acceptor(limits, tls), operators, bound, lifecycle));
             }
         }
-        tasks.extend(geo_tasks.into_iter().chain(gate_tasks));
+        tasks.extend(geo_tasks.into_iter().chain(gate_tasks).chain(self.spawn_quotas()));
         tasks.extend(tls.map(|tls| tls.watch(&lifecycle.supervisor)));
         tasks
     }
@@ -392,6 +392,7 @@ impl Wiring {
             retention_holds: Arc::clone(&self.retention_holds),
             links: self.active_links.subscribe(),
             gate: self.gate.clone(),
+            quotas: Arc::clone(&self.quotas),
         };
         let router = crate::telemetry::metrics::router(source);
         tasks.push(self.links.supervisor().spawn("metrics listener", async move {

@@ -58,9 +58,14 @@ impl ReadSession {
     /// Reads the next page, which is empty at the end of the log. If retention overtakes the session, the page
     /// reports the skipped offsets. Cancel safe.
     pub async fn page(&mut self) -> Result<Page, ReadError> {
+        self.page_within(PAGE_BYTES).await
+    }
+
+    /// Like [`ReadSession::page`], but ends the page at about `bytes` if that is less. It has at least one batch.
+    pub async fn page_within(&mut self, bytes: usize) -> Result<Page, ReadError> {
         let before = self.log.bounds(self.group)?;
         let mut skipped = None;
-        let batches = match self.log.read(self.group, self.next, PAGE_BYTES).await {
+        let batches = match self.log.read(self.group, self.next, bytes.min(PAGE_BYTES)).await {
             Err(ReadError::OutOfRange { start, .. }) if self.next < start => {
                 skipped = Some((self.next, start));
                 self.next = start;

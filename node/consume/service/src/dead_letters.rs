@@ -31,6 +31,7 @@ use meridian_model::{
 };
 use meridian_proto::v1::publish_service_server::PublishService;
 use meridian_proto::v1::{ErrorReason, Failure, PublishRequest, publish_request};
+use meridian_publish::SystemPublisher;
 use meridian_publish::pinned_log::PinnedLog;
 use meridian_publish::service::Publish;
 use meridian_raft::Group;
@@ -265,8 +266,9 @@ impl DeadLetters {
             opened_at_ms: self.control.clocks().now().0,
             accept_redirect: false,
         };
-        let sent =
-            self.publish.publish(PinnedLog(Some(destination)).attach(tonic::Request::new(request))).await;
+        let mut request = PinnedLog(Some(destination)).attach(tonic::Request::new(request));
+        request.extensions_mut().insert(SystemPublisher);
+        let sent = self.publish.publish(request).await;
         sent.map(drop).map_err(|status| Failure::from_status(&status))
     }
 }

@@ -3,20 +3,25 @@
 //! A page is read on demand and counts against the budget until the next one is requested, so a slow reader holds one
 //! page. All readers of a node together hold at most `limits.reading_bytes`. When the budget is exhausted, a reader
 //! waits briefly and then fails with a retry delay, after which it can resume from its position.
+//!
+//! Under a delivery quota, pages are cut to a fraction of a second of the rate, and each waits until it is paid for.
 
 mod answers;
 mod budget;
+mod rate;
+mod tenants;
 
 use futures::{Stream, stream};
 use meridian_cluster::failures::of_read;
 use meridian_consume_core::ReadSession;
 use meridian_model::limits::{BATCH_BYTES_MAX, RPC_BYTES_MAX};
 use meridian_proto::v1::ReadResponse;
-use tokio::sync::OwnedSemaphorePermit;
+use meridian_quota::{Cost, Direction, Meter};
 use tonic::Status;
 
 pub use answers::Answers;
-pub use budget::ReadBudget;
+pub use budget::{ReadBudget, ReadPermit};
+pub(crate) use rate::step;
 
 /// One read call.
 pub struct Reading {
@@ -26,13 +31,15 @@ pub struct Reading {
     pub answers: Answers,
     /// Whether to wait for new messages at the end of the log.
     pub follow: bool,
+    /// The meter of the topic, to which pages are charged.
+    pub meter: Meter,
 }
 
 /// The state of a read stream between two pages.
 struct ReadStream {
     reading: Reading,
     read_budget: ReadBudget,
-    held: Option<OwnedSemaphorePermit>,
+    held: Option<ReadPermit>,
     /// The reader has been told that it reached the end of the log.
     at_end: bool,
     over: bool,
@@ -48,9 +55,14 @@ impl Reading {
         stream::unfold(begun, ReadStream::next)
     }
 
-    async fn page(&mut self) -> Result<ReadResponse, Status> {
-        let page = self.session.page().await.map_err(|error| of_read(&error))?;
-        let answer = self.answers.answer(page)?;
+    /// Reads the next page, of about `step` if that is set.
+    async fn page(&mut self, step: Option<Cost>) -> Result<ReadResponse, Status> {
+        let bytes = step.map_or(usize::MAX, |step| usize::try_from(step.bytes).unwrap_or(usize::MAX));
+        let page = self.session.page_within(bytes).await.map_err(|error| of_read(&error))?;
+        let answer = match step {
+            Some(step) => rate::answer_within(&mut self.answers, page, step)?,
+            None => self.answers.answer(page)?,
+        };
         self.session.back_to(self.answers.from);
         Ok(answer)
     }
@@ -80,10 +92,16 @@ impl ReadStream {
 
     async fn page(&mut self) -> Result<ReadResponse, Status> {
         let largest = if self.reading.answers.decode { RPC_BYTES_MAX } else { BATCH_BYTES_MAX };
+        let page_read = self.read_budget.page_read().await;
         let mut permit = self.read_budget.reserve(largest).await?;
-        let response = self.reading.page().await?;
-        let surplus = permit.num_permits().saturating_sub(budget::needed(&response));
-        drop(permit.split(surplus));
+        let step = step(&self.reading.meter);
+        let response = self.reading.page(step).await?;
+        drop(page_read);
+        permit.shrink_to(budget::needed(&response));
+        let cost = rate::cost_of(&response);
+        if cost.messages > 0 && self.reading.meter.try_charge(Direction::Deliver, cost).is_err() {
+            self.reading.meter.charge(Direction::Deliver, cost).await;
+        }
         self.held = Some(permit);
         Ok(response)
     }

@@ -22,11 +22,13 @@ use meridian_proto::v1::{
     ModifyDeadlineRequest, ModifyDeadlineResponse, PullRequest, PullResponse, SubscribeOpen, SubscribeOpened,
     SubscribeRequest, SubscribeResponse,
 };
+use meridian_publish::ClientConnection;
+use meridian_quota::Quotas;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::cursors::{PartitionCursors, begin_at};
 use crate::failures::subscription_label;
-use crate::pull::{MESSAGES_MAX, Pullers, Scope, SettleCall, Verdict, WAIT_MAX};
+use crate::pull::{MESSAGES_MAX, Pullers, Scope, SettleCall, Verdict, WAIT_MAX, principal_of};
 use crate::reading::ReadBudget;
 use crate::session::{
     Consumer, ConsumerSession, HEARTBEAT_EVERY, PartitionChannels, SILENCE_MAX, Selection, consumer_id,
@@ -51,6 +53,8 @@ pub struct Subscribe {
     pub read_budget: ReadBudget,
     /// Queries subscription state at partition leaders.
     pub cursors: Arc<PartitionCursors>,
+    /// The node's quota runtime, to which deliveries and connections are charged.
+    pub quotas: Arc<Quotas>,
 }
 
 type Holds = BTreeMap<(TopicName, u32), (u64, Vec<DeliveredRange>)>;
@@ -80,7 +84,7 @@ fn fresh_id() -> ConsumerId {
 }
 
 impl Subscribe {
-    fn consumer(&self, open: SubscribeOpen) -> Result<Consumer, Failure> {
+    fn consumer(&self, open: SubscribeOpen, connection: ClientConnection) -> Result<Consumer, Failure> {
         let kind = wire::kind(open.kind)?;
         if open.batches && !kind.is_owned() {
             let why = "only exclusive and failover subscriptions can deliver whole batches";
@@ -110,6 +114,8 @@ impl Subscribe {
         };
         Ok(Consumer {
             channels: self.channels.clone(),
+            quotas: Arc::clone(&self.quotas),
+            connection,
             topics: Selection::parse(&open.topics)?,
             subscription: open.subscription,
             id,
@@ -121,6 +127,15 @@ impl Subscribe {
             holds: holds(open.holds, held_max(open.batches))?,
             create,
         })
+    }
+
+    /// Counts the connection against the quotas of the topics that the consumer names, before it attaches to any. Its
+    /// session does the same for the topics that match a pattern.
+    async fn count_connection(&self, consumer: &Consumer) -> Result<(), Failure> {
+        for topic in consumer.topics.names() {
+            consumer.connection.count(topic, &self.quotas.meter(topic)).await?;
+        }
+        Ok(())
     }
 }
 
@@ -149,7 +164,11 @@ impl Subscribe {
     }
 
     /// Builds the consumer for a pull. The subscription must exist and be shared or key-shared.
-    async fn puller(&self, request: &PullRequest) -> Result<(Scope, Consumer), Failure> {
+    async fn puller(
+        &self,
+        request: &PullRequest,
+        connection: ClientConnection,
+    ) -> Result<(Scope, Consumer), Failure> {
         let topic = topic_name(&request.topic)?;
         let (scope, kind) = self.find(&topic, &request.subscription).await?;
         if kind.is_owned() {
@@ -159,6 +178,8 @@ impl Subscribe {
         }
         let consumer = Consumer {
             channels: self.channels.clone(),
+            quotas: Arc::clone(&self.quotas),
+            connection,
             topics: Selection::parse(&[topic.resource()])?,
             subscription: request.subscription.clone(),
             id: fresh_id(),
@@ -170,6 +191,7 @@ impl Subscribe {
             holds: Holds::new(),
             create: None,
         };
+        self.count_connection(&consumer).await?;
         Ok((scope, consumer))
     }
 }
@@ -184,6 +206,7 @@ impl SubscribeService for Subscribe {
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         let held = request.extensions().get::<Held>().cloned();
         held.iter().for_each(Held::is_stream);
+        let connection = ClientConnection::of(&request);
         let mut requests = request.into_inner();
         let open = match requests.message().await?.and_then(|request| request.request) {
             Some(Sent::Open(open)) => open,
@@ -198,8 +221,9 @@ impl SubscribeService for Subscribe {
             [topic] => Resource::topic(topic).subscription(&open.subscription),
             _ => Resource::default().subscription(&open.subscription),
         };
-        let consumer = self.consumer(open).map_err(|failure| resource.label(failure))?;
-        let (answers, answered) = outgoing(self.read_budget.clone(), ANSWERS);
+        let consumer = self.consumer(open, connection).map_err(|failure| resource.label(failure))?;
+        self.count_connection(&consumer).await.map_err(|failure| resource.label(failure))?;
+        let (answers, answered) = outgoing(self.read_budget.of(consumer.topics.tenant()), ANSWERS);
         let opened = SubscribeOpened {
             consumer_id: consumer.id.0.to_vec().into(),
             silence_ms_max: SILENCE_MAX.as_millis() as u64,
@@ -218,14 +242,17 @@ impl SubscribeService for Subscribe {
     }
 
     async fn pull(&self, request: Request<PullRequest>) -> Result<Response<PullResponse>, Status> {
+        let (connection, owner) = (ClientConnection::of(&request), principal_of(&request));
         let request = request.into_inner();
         let resource =
             Resource::topic(&request.topic).subscription(&request.subscription).partition(request.partition);
-        let (scope, consumer) = self.puller(&request).await.map_err(|failure| resource.label(failure))?;
+        let (scope, consumer) =
+            self.puller(&request, connection).await.map_err(|failure| resource.label(failure))?;
         let messages_max = request.messages_max.clamp(1, MESSAGES_MAX);
         let wait = Duration::from_millis(request.wait_ms_max).clamp(WAIT_MIN, WAIT_MAX);
         let node = self.channels.links.own();
-        let pulled = self.pullers.pull((node, scope), consumer, &self.read_budget, (messages_max, wait));
+        let pulled =
+            self.pullers.pull((node, scope), (consumer, owner), &self.read_budget, (messages_max, wait));
         let messages = pulled.await.map_err(|status| resource.label_status(status))?;
         Ok(Response::new(PullResponse { messages }))
     }
@@ -234,11 +261,12 @@ impl SubscribeService for Subscribe {
         &self,
         request: Request<AcknowledgeRequest>,
     ) -> Result<Response<AcknowledgeResponse>, Status> {
-        let may_forward = !is_forwarded(&request);
+        let (may_forward, principal) = (!is_forwarded(&request), principal_of(&request));
         let AcknowledgeRequest { topic, subscription, ack_ids } = request.into_inner();
         let verdict = Verdict::Ack;
-        let refused =
-            SettleCall { service: self, verdict, topic, subscription, may_forward }.run(&ack_ids).await?;
+        let refused = SettleCall { service: self, verdict, topic, subscription, may_forward, principal }
+            .run(&ack_ids)
+            .await?;
         Ok(Response::new(AcknowledgeResponse { refused }))
     }
 
@@ -246,11 +274,12 @@ impl SubscribeService for Subscribe {
         &self,
         request: Request<ModifyDeadlineRequest>,
     ) -> Result<Response<ModifyDeadlineResponse>, Status> {
-        let may_forward = !is_forwarded(&request);
+        let (may_forward, principal) = (!is_forwarded(&request), principal_of(&request));
         let ModifyDeadlineRequest { topic, subscription, ack_ids, nack } = request.into_inner();
         let verdict = if nack { Verdict::Nack } else { Verdict::Extend };
-        let refused =
-            SettleCall { service: self, verdict, topic, subscription, may_forward }.run(&ack_ids).await?;
+        let refused = SettleCall { service: self, verdict, topic, subscription, may_forward, principal }
+            .run(&ack_ids)
+            .await?;
         Ok(Response::new(ModifyDeadlineResponse { refused }))
     }
 }

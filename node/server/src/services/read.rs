@@ -12,12 +12,14 @@ use meridian_cluster::resource::Resource;
 use meridian_cluster::routing::Routing;
 use meridian_consume::reading::{Answers, ReadBudget, Reading};
 use meridian_consume_core::ReadSession;
-use meridian_model::{GroupId, NodeId};
+use meridian_model::{GroupId, NodeId, TopicName};
 use meridian_proto::requests::{self, topic_name};
 use meridian_proto::v1::read_service_server::ReadService;
 use meridian_proto::v1::{
     ErrorReason, Failure, GetLogRequest, GetLogResponse, ReadFormat, ReadRequest, ReadResponse,
 };
+use meridian_publish::ClientConnection;
+use meridian_quota::Quotas;
 use meridian_replica::Replicas;
 use tonic::{Request, Response, Status};
 
@@ -33,6 +35,7 @@ pub(crate) struct Read {
     pub(crate) routing: Arc<Routing>,
     pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) read_budget: ReadBudget,
+    pub(crate) quotas: Arc<Quotas>,
 }
 
 /// The error reason for a read whose target node is unreachable.
@@ -54,14 +57,13 @@ impl Read {
     /// Decides where to read: at the requested replica, or else at the leader.
     async fn locate(
         &self,
-        topic: &str,
+        topic: &TopicName,
         partition: u32,
         replica: Option<u64>,
         forwarded: bool,
     ) -> Result<ReadTarget, Failure> {
-        let topic = topic_name(topic)?;
-        await_partition(&self.routing, &topic, partition).await?;
-        let placement = self.routing.placement(&topic, partition).map_err(|error| of_route(&error))?;
+        await_partition(&self.routing, topic, partition).await?;
+        let placement = self.routing.placement(topic, partition).map_err(|error| of_route(&error))?;
         if let Some(node) = replica.map(NodeId) {
             let held = placement.replicas.iter().any(|replica| replica.node == node);
             return match held {
@@ -108,12 +110,13 @@ impl Read {
     }
 
     async fn open(&self, request: Request<ReadRequest>) -> Result<Pages, Status> {
-        let was_forwarded = is_forwarded(&request);
+        let (was_forwarded, connection) = (is_forwarded(&request), ClientConnection::of(&request));
         let request = request.into_inner();
-        let group = match self
-            .locate(&request.topic, request.partition, request.replica_node, was_forwarded)
-            .await?
-        {
+        let topic = topic_name(&request.topic)?;
+        let target = self.locate(&topic, request.partition, request.replica_node, was_forwarded).await?;
+        let (meter, read_budget) = (self.quotas.meter(&topic), self.read_budget.of(topic.tenant()));
+        connection.count(&topic, &meter).await?;
+        let group = match target {
             ReadTarget::Local(group) => group,
             ReadTarget::Remote(group, node) => {
                 let reason = unreachable_reason(request.replica_node);
@@ -122,7 +125,9 @@ impl Read {
                     answer.map_err(|status| of_read_at(node, reason, status))
                 };
                 let answer = self.call_node((group, node), request.replica_node, read).await?;
-                return Ok(Box::pin(self.read_budget.clone().passed_on(answer.into_inner())));
+                // The other node charges the pages. Delaying them here would leave its stream unread, and use up the
+                // flow-control window of a connection that Raft shares.
+                return Ok(Box::pin(read_budget.passed_on(answer.into_inner())));
             }
         };
         if request.replica_node.is_none() {
@@ -137,8 +142,8 @@ impl Read {
             decode: request.format() == ReadFormat::Messages,
             left: (request.messages_max > 0).then_some(request.messages_max),
         };
-        let reading = Reading { session, answers, follow: request.follow };
-        Ok(Box::pin(reading.stream(self.read_budget.clone())))
+        let reading = Reading { session, answers, follow: request.follow, meter };
+        Ok(Box::pin(reading.stream(read_budget)))
     }
 
     async fn describe(&self, request: Request<GetLogRequest>) -> Result<Response<GetLogResponse>, Status> {
@@ -151,10 +156,8 @@ impl Read {
             )
             .into());
         }
-        let group = match self
-            .locate(&request.topic, request.partition, request.replica_node, was_forwarded)
-            .await?
-        {
+        let topic = topic_name(&request.topic)?;
+        let group = match self.locate(&topic, request.partition, request.replica_node, was_forwarded).await? {
             ReadTarget::Local(group) => group,
             ReadTarget::Remote(group, node) => {
                 let reason = unreachable_reason(request.replica_node);

@@ -3,6 +3,7 @@
 //! Each pull is a separate consumer on the node that received it. Its ack ids identify that node and consumer.
 
 mod ack_id;
+mod owner;
 mod puller;
 mod recent_acks;
 mod settling;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use meridian_model::limits::RESPONSE_BYTES_MAX;
 use meridian_model::{ConsumerId, NodeId};
 use meridian_proto::v1::{ErrorReason, Failure, PulledMessage};
+use meridian_publish::TenantBudget;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -21,6 +23,7 @@ use tonic::Status;
 
 use self::ack_id::AckId;
 pub(super) use self::ack_id::Scope;
+pub(super) use self::owner::principal_of;
 pub(super) use self::puller::Verdict;
 use self::puller::{Operation, Puller};
 use self::recent_acks::RecentAcks;
@@ -38,10 +41,25 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
 const QUEUE: usize = 64;
 
 /// This node's pulls that have unsettled messages.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Pullers {
-    live: Arc<Mutex<BTreeMap<ConsumerId, mpsc::Sender<Operation>>>>,
+    live: Arc<Mutex<BTreeMap<ConsumerId, LivePull>>>,
     acked: Arc<Mutex<RecentAcks>>,
+    /// Divides `PULLERS_MAX` among tenants. It also counts the pulls that wait for messages.
+    tenants: Arc<TenantBudget>,
+}
+
+impl Default for Pullers {
+    fn default() -> Self {
+        Self { live: Arc::default(), acked: Arc::default(), tenants: TenantBudget::new(PULLERS_MAX) }
+    }
+}
+
+#[derive(Clone)]
+struct LivePull {
+    operations: mpsc::Sender<Operation>,
+    /// The principal that pulled. `None` without authentication.
+    owner: Option<Arc<str>>,
 }
 
 fn unknown() -> Failure {
@@ -55,11 +73,13 @@ impl Pullers {
     pub(super) async fn pull(
         &self,
         (node, scope): (NodeId, Scope),
-        consumer: Consumer,
+        (consumer, owner): (Consumer, Option<Arc<str>>),
         read_budget: &ReadBudget,
         (messages_max, wait): (u32, Duration),
     ) -> Result<Vec<PulledMessage>, Status> {
-        if self.live.lock().len() >= PULLERS_MAX {
+        let tenant: Arc<str> = consumer.topics.tenant().into();
+        let permit = consumer.quotas.uses_tenancy().then(|| self.tenants.try_take(&tenant, 1));
+        if matches!(permit, Some(None)) || self.live.lock().len() >= PULLERS_MAX {
             let name = &consumer.subscription;
             let why = format!(
                 "cannot pull from subscription {name:?}: {node} has too many pulls with unsettled messages"
@@ -68,7 +88,7 @@ impl Pullers {
         }
         let id = consumer.id;
         let (requests, asked) = mpsc::channel(QUEUE);
-        let (answers, answered) = outgoing(read_budget.clone(), QUEUE);
+        let (answers, answered) = outgoing(read_budget.of(&tenant), QUEUE);
         let credit = (u64::from(messages_max), RESPONSE_BYTES_MAX as u64);
         let mut session = ConsumerSession::new(consumer, credit, answers)?;
         let reconciler = session.reconciler();
@@ -77,21 +97,27 @@ impl Pullers {
         let pulled = puller.pull(messages_max as usize, wait).await?;
         if !pulled.is_empty() {
             let (operations, queued) = mpsc::channel(QUEUE);
-            self.live.lock().insert(id, operations);
+            self.live.lock().insert(id, LivePull { operations, owner });
             let pullers = self.clone();
             tokio::spawn(async move {
                 puller.serve(queued, &pullers.acked).await;
                 pullers.live.lock().remove(&id);
+                drop(permit);
             });
         }
         Ok(pulled)
     }
 
-    /// Applies a verdict to one message that was pulled here.
-    async fn apply(&self, verdict: Verdict, id: AckId) -> Result<(), Failure> {
+    /// Applies a verdict to one message that was pulled here, by the same principal if the pull had one.
+    async fn apply(&self, verdict: Verdict, id: AckId, principal: Option<&str>) -> Result<(), Failure> {
         let puller = self.live.lock().get(&id.consumer).filter(|_| id.has_checksum()).cloned();
+        let LivePull { operations, owner } = puller.ok_or_else(unknown)?;
+        if owner.is_some() && owner.as_deref() != principal {
+            let why = "the ack id is valid only for the principal that pulled the message";
+            return Err(Failure::new(ErrorReason::PermissionDenied, why));
+        }
         let (outcome, answered) = oneshot::channel();
-        puller.ok_or_else(unknown)?.send(Operation { verdict, id, outcome }).await.map_err(|_| unknown())?;
+        operations.send(Operation { verdict, id, outcome }).await.map_err(|_| unknown())?;
         // A puller answers every operation that it has forwarded.
         answered.await.map_err(|_| unknown())?
     }

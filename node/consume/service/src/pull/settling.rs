@@ -3,12 +3,12 @@
 //! It validates the ack ids, routes each to the node that issued it, and reports an outcome for each.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
 use meridian_cluster::failures::catch_up;
-use meridian_cluster::forward::forwarded;
 use meridian_cluster::resource::Resource;
 use meridian_model::{NodeId, TopicName};
 use meridian_net::call_outcome::never_sent;
@@ -18,6 +18,7 @@ use meridian_proto::v1::subscribe_service_client::SubscribeServiceClient;
 use meridian_proto::v1::{AcknowledgeRequest, DeliveredRange, ErrorReason, Failure, ModifyDeadlineRequest};
 
 use super::ack_id::{AckId, Scope};
+use super::owner::forwarded_for;
 use super::puller::Verdict;
 use crate::failures::{labelled, partition_label, subscription_label};
 use crate::service::Subscribe;
@@ -42,6 +43,8 @@ pub(crate) struct SettleCall<'a> {
     pub(crate) topic: String,
     pub(crate) subscription: String,
     pub(crate) may_forward: bool,
+    /// The caller. `None` without authentication.
+    pub(crate) principal: Option<Arc<str>>,
 }
 
 impl SettleCall<'_> {
@@ -92,7 +95,8 @@ impl SettleCall<'_> {
 
     async fn at_node(&self, node: NodeId, named: Option<&Named>, ids: Vec<AckId>) -> Refused {
         let refused: Refused = if node == self.service.channels.links.own() {
-            let operations = ids.iter().map(|id| self.service.pullers.apply(self.verdict, *id));
+            let principal = self.principal.as_deref();
+            let operations = ids.iter().map(|id| self.service.pullers.apply(self.verdict, *id, principal));
             let outcomes = join_all(operations).await;
             ids.into_iter().zip(outcomes).filter_map(|(id, outcome)| Some((id, outcome.err()?))).collect()
         } else {
@@ -125,17 +129,21 @@ impl SettleCall<'_> {
         let mut client = SubscribeServiceClient::new(channel.ok_or_else(unreachable)?);
         let (topic, subscription) = (self.topic.clone(), self.subscription.clone());
         let (verdict, ack_ids) = (self.verdict, ids.iter().map(AckId::encode).collect());
+        let principal = self.principal.as_deref();
         let call = async move {
             if verdict == Verdict::Ack {
                 let request = AcknowledgeRequest { topic, subscription, ack_ids };
                 return client
-                    .acknowledge(forwarded(request))
+                    .acknowledge(forwarded_for(request, principal))
                     .await
                     .map(|answer| answer.into_inner().refused);
             }
             let request =
                 ModifyDeadlineRequest { topic, subscription, ack_ids, nack: verdict == Verdict::Nack };
-            client.modify_deadline(forwarded(request)).await.map(|answer| answer.into_inner().refused)
+            client
+                .modify_deadline(forwarded_for(request, principal))
+                .await
+                .map(|answer| answer.into_inner().refused)
         };
         match tokio::time::timeout(FORWARD_MAX, call).await {
             Ok(Ok(refused)) => {

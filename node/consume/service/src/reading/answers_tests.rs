@@ -7,7 +7,8 @@ use meridian_api::memory::MemoryLog;
 use meridian_api::{Append, ReadCommitted};
 use meridian_consume_core::ReadSession;
 use meridian_model::limits::RPC_BYTES_MAX;
-use meridian_model::{BatchBuilder, Codec, GroupId, Message, Start, UnixMs};
+use meridian_model::{BatchBuilder, Codec, GroupId, Message, Start, TopicName, UnixMs};
+use meridian_quota::{Cost, Quotas};
 
 use super::*;
 use crate::reading::{ReadBudget, Reading};
@@ -44,7 +45,8 @@ async fn reading(log: &Arc<MemoryLog>, start: u64, decode: bool, left: Option<u6
     let log: Arc<dyn ReadCommitted> = Arc::clone(log) as _;
     let session = ReadSession::open(log, GROUP, Start::Offset(Offset(start)), false).await.expect("opens");
     let answers = Answers { from: session.position(), decode, left };
-    Reading { session, answers, follow: false }
+    let meter = Quotas::unlimited().meter(&TopicName::parse("topic").expect("a name"));
+    Reading { session, answers, follow: false, meter }
 }
 
 async fn all(reading: Reading) -> Vec<ReadResponse> {
@@ -105,4 +107,20 @@ async fn oversized_message_fails_with_offset_and_hint() {
     let message = StoredMessage { offset: 9, body: vec![0; RESPONSE_BYTES_MAX].into(), ..Default::default() };
     let refused = answer.take(message).expect_err("too large");
     assert!(refused.message().contains("offset 9") && refused.message().contains("batches"), "{refused:?}");
+}
+
+#[tokio::test]
+async fn pages_are_cut_to_a_step_of_the_rate_and_skip_nothing() {
+    let log = filled().await;
+    let by_bytes = Cost { bytes: 2_000_000, messages: u64::MAX };
+    for (step, sizes) in [(by_bytes, [2, 2, 1]), (Cost { bytes: u64::MAX, messages: 1 }, [1, 1, 1])] {
+        let (mut reading, mut next) = (reading(&log, 2, true, Some(5)).await, 2_u64);
+        for size in sizes {
+            let page = reading.page(Some(step)).await.expect("reads");
+            let offsets: Vec<u64> = page.messages.iter().map(|message| message.offset).collect();
+            assert_eq!(offsets, (next..next + size).collect::<Vec<_>>());
+            next += size;
+        }
+        assert_eq!(reading.answers.left, Some(7 - next));
+    }
 }

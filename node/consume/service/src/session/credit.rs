@@ -36,6 +36,8 @@ pub(super) struct Credit {
     taken: u64,
     /// The unused (messages, bytes) grant of each source. Negative after an overrun by the last message or batch.
     granted: BTreeMap<u32, (i64, i64)>,
+    /// The largest grant of each source that has a delivery quota.
+    caps: BTreeMap<u32, Amount>,
 }
 
 impl Credit {
@@ -69,6 +71,15 @@ impl Credit {
         self.granted.insert(source, (0, 0));
     }
 
+    /// Replaces the limits on the grants of sources. Grants already made stay.
+    pub(super) fn set_caps(&mut self, caps: BTreeMap<u32, Amount>) {
+        self.caps = caps;
+    }
+
+    pub(super) fn is_capped(&self, source: u32) -> bool {
+        self.caps.contains_key(&source)
+    }
+
     /// Removes a source and forgets its grant.
     pub(super) fn detached(&mut self, source: u32) {
         self.granted.remove(&source);
@@ -88,11 +99,14 @@ impl Credit {
             return Vec::new();
         }
         let partitions = self.granted.len() as u64;
-        let messages = (self.messages as u64 / partitions).clamp(1, MESSAGES_MAX).cast_signed();
+        let messages = (self.messages as u64 / partitions).clamp(1, MESSAGES_MAX);
         let bytes = (self.bytes as u64).min(self.taken.saturating_mul(2).max(BYTES_FIRST));
-        let bytes = (bytes / partitions).clamp(BYTES_MIN, BYTES_MAX).cast_signed();
+        let bytes = (bytes / partitions).clamp(BYTES_MIN, BYTES_MAX);
         let mut grants = Vec::new();
         for (source, granted) in &mut self.granted {
+            let cap = self.caps.get(source).copied().unwrap_or(Amount { messages, bytes });
+            let (messages, bytes) =
+                (messages.min(cap.messages).cast_signed(), bytes.min(cap.bytes).cast_signed());
             // Top up only when half is used, so that grants are few and large.
             if granted.0 <= messages / 2 || granted.1 <= bytes / 2 {
                 let missing = |of: i64, has: i64| of.saturating_sub(has).max(0).unsigned_abs();
@@ -169,6 +183,17 @@ mod tests {
         assert!(credit.add(amount(19, 0)));
         let [(1, more)] = credit.grants()[..] else { panic!("one grant") };
         assert_eq!(more.messages, 15 + 4, "the partition owes fifteen");
+    }
+
+    #[test]
+    fn cap_limits_the_grants_of_its_source_only() {
+        let mut credit = Credit::default();
+        (1..=2).for_each(|source| credit.attached(source));
+        credit.set_caps(BTreeMap::from([(1, amount(2, 100))]));
+        assert!(credit.add(amount(1_000, 1 << 20)));
+        assert_eq!(credit.grants(), [(1, amount(2, 100)), (2, amount(500, 1 << 19))]);
+        credit.came(1, amount(1, 5_000));
+        assert_eq!(credit.grants(), [(1, amount(1, 5_000))], "a large message overran the grant");
     }
 
     #[test]

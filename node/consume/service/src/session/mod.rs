@@ -4,11 +4,13 @@ mod attachment;
 mod channel;
 mod credit;
 mod outgoing;
+mod pacing;
 mod selection;
 mod sources;
 mod unacked;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -28,6 +30,7 @@ pub(super) use self::channel::{AttachSpec, consumer_id, held_max};
 use self::credit::{Amount, CREDIT_BYTES_MAX, CREDIT_MESSAGES_MAX, Credit};
 use self::outgoing::SendError;
 pub use self::outgoing::{ResponseReceiver, ResponseSender, outgoing};
+use self::pacing::{Charge, Grants, Paced, Pacer};
 pub(super) use self::selection::Selection;
 pub(super) use self::sources::{Consumer, KeptRanges, Sources};
 
@@ -64,8 +67,9 @@ pub(super) struct ConsumerSession {
     events: mpsc::Receiver<SourceEvent>,
     /// See [`ConsumerSession::reconciler`].
     keeps: mpsc::Receiver<KeptRanges>,
-    /// Deliveries beyond the consumer's credit, and the partitions' responses queued after them.
-    waiting: VecDeque<Response>,
+    /// Deliveries beyond the consumer's credit or quotas, and the partitions' responses queued after them.
+    waiting: VecDeque<(Response, Option<Charge>)>,
+    pacer: Pacer,
     draining: bool,
     /// Set while a pull has not responded yet, so no client has seen the deliveries.
     unseen: bool,
@@ -84,7 +88,10 @@ impl ConsumerSession {
         if !credit.add(Amount { messages: first.0, bytes: first.1 }) {
             return Err(too_much_credit());
         }
+        let control = Arc::clone(&consumer.channels.routing.control);
+        let is_running = move || control.group().is_some();
         Ok(Self {
+            pacer: Pacer::new(Arc::clone(&consumer.quotas), Arc::new(is_running)),
             sources: Sources::new(consumer, sender),
             credit,
             answers,
@@ -146,9 +153,17 @@ impl ConsumerSession {
                 Some(kept) = self.keeps.recv() => {
                     (self.draining, self.unseen) = (true, false);
                     self.waiting.clear();
+                    self.pacer.cancel();
                     self.sources.keep(kept);
                     self.end_if_drained()
                 }
+                paced = self.pacer.next() => match paced {
+                    Paced::Delivery => self.send_waiting().await,
+                    Paced::Grants(grants) => {
+                        self.send_grants(grants);
+                        Ok(())
+                    }
+                },
                 () = tokio::time::sleep_until(retry_at) => {
                     self.sources.retry();
                     Ok(())
@@ -166,6 +181,11 @@ impl ConsumerSession {
 
     async fn look(&mut self) -> Result<(), End> {
         let (gone, confirmed) = self.sources.look().await.map_err(End::Refused)?;
+        let new = self.pacer.follow(self.sources.topics().map(|(_, topic)| topic));
+        for (topic, meter) in new {
+            self.sources.connection().count(&topic, &meter).await.map_err(End::Refused)?;
+        }
+        self.credit.set_caps(self.pacer.caps(self.sources.topics()));
         for gone in gone {
             self.credit.detached(gone.source);
             self.pass(Response::Source(gone)).await?;
@@ -259,16 +279,6 @@ impl ConsumerSession {
     async fn on_response(&mut self, source: u32, response: Response) -> Result<(), End> {
         self.sources.receive(source, &response);
         match &response {
-            Response::Messages(frame) => {
-                let messages = frame.messages.len() as u64;
-                self.credit.came(source, Amount { messages, bytes: frame.credit_bytes });
-                self.pass(response).await
-            }
-            Response::Batches(frame) => {
-                let messages = frame.ranges.iter().map(|range| range.to - range.from).sum();
-                self.credit.came(source, Amount { messages, bytes: frame.credit_bytes });
-                self.pass(response).await
-            }
             Response::Confirmed(_) => match self.sources.confirmed(response) {
                 Some(confirmed) => self.answer(confirmed).await,
                 None => Ok(()),
@@ -304,39 +314,41 @@ impl ConsumerSession {
 
     /// Distributes the consumer's credit to its partitions.
     fn grant(&mut self) {
-        if self.draining || !self.waiting.is_empty() {
+        if self.draining || !self.waiting.is_empty() || self.pacer.holds_grants() {
             return;
         }
-        for (source, Amount { messages, bytes }) in self.credit.grants() {
+        let (capped, mut grants): (Grants, Grants) =
+            self.credit.grants().into_iter().partition(|(source, _)| self.credit.is_capped(*source));
+        let topics: Vec<_> = capped.iter().filter_map(|(source, _)| self.sources.topic(*source)).collect();
+        grants.extend(self.pacer.pace(capped, topics.into_iter()));
+        self.send_grants(grants);
+    }
+
+    fn send_grants(&self, grants: Grants) {
+        for (source, Amount { messages, bytes }) in grants {
             self.sources.grant(source, messages, bytes);
         }
     }
 
-    /// Queues a partition's response and sends as much of the queue as the credit allows, in order.
+    /// Queues a partition's response and sends as much of the queue as the credit and the quotas allow, in order.
     async fn pass(&mut self, response: Response) -> Result<(), End> {
-        self.waiting.push_back(response);
+        let charge = Charge::of(&response, self.sources.now());
+        if let Some(charge) = charge {
+            self.credit.came(charge.source, charge.amount);
+        }
+        self.waiting.push_back((response, charge));
         self.send_waiting().await
     }
 
     async fn send_waiting(&mut self) -> Result<(), End> {
-        while let Some(first) = self.waiting.front() {
-            let amount = match first {
-                Response::Messages(frame) => {
-                    Some(Amount { messages: frame.messages.len() as u64, bytes: frame.credit_bytes })
-                }
-                Response::Batches(frame) => {
-                    let messages = frame.ranges.iter().map(|range| range.to - range.from).sum();
-                    Some(Amount { messages, bytes: frame.credit_bytes })
-                }
-                _ => None,
-            };
-            if let Some(amount) = amount {
-                if !self.credit.is_left() {
+        while let Some(&(_, charge)) = self.waiting.front() {
+            if let Some(charge) = charge {
+                if !self.credit.is_left() || !self.pacer.pay(self.sources.topic(charge.source), charge) {
                     break;
                 }
-                self.credit.spend(amount);
+                self.credit.spend(charge.amount);
             }
-            let Some(first) = self.waiting.pop_front() else { break };
+            let Some((first, _)) = self.waiting.pop_front() else { break };
             self.answer(first).await?;
         }
         Ok(())

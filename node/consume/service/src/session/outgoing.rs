@@ -5,17 +5,17 @@ use std::time::Duration;
 use futures::{Stream, stream};
 use meridian_proto::v1::subscribe_response::Response;
 use meridian_proto::v1::{Failure, SubscribeResponse};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::{SILENCE_MAX, response};
-use crate::reading::ReadBudget;
+use crate::reading::{ReadBudget, ReadPermit};
 
 /// How long a send waits for a consumer that is not taking its responses.
 const UNTAKEN_MAX: Duration = SILENCE_MAX;
 
 type Answer = Result<SubscribeResponse, Status>;
-type Sent = (Answer, Option<OwnedSemaphorePermit>);
+type Sent = (Answer, Option<ReadPermit>);
 
 /// Why a response was not sent.
 #[derive(Debug)]
@@ -79,7 +79,7 @@ impl ResponseReceiver {
     /// Converts to a stream. Each response holds its budget until the next poll, because it may still be in flight.
     pub(crate) fn into_stream(self) -> impl Stream<Item = Answer> + Send + 'static {
         stream::unfold((self, None), |(mut answered, before)| async move {
-            drop::<Option<OwnedSemaphorePermit>>(before);
+            drop::<Option<ReadPermit>>(before);
             let (answer, permit) = answered.0.recv().await?;
             Some((answer, (answered, permit)))
         })
@@ -87,7 +87,7 @@ impl ResponseReceiver {
 }
 
 /// Returns the bytes of the messages in a response. Other responses are small and count as zero.
-fn bytes_of(answer: &Response) -> usize {
+pub(super) fn bytes_of(answer: &Response) -> usize {
     match answer {
         // `credit_bytes` includes keys and properties, which may make up most of a message.
         Response::Messages(frame) => frame.credit_bytes as usize,

@@ -45,8 +45,14 @@ impl Selection {
     }
 
     /// The topics that are named explicitly.
-    pub(super) fn names(&self) -> &[TopicName] {
+    pub(crate) fn names(&self) -> &[TopicName] {
         &self.names
+    }
+
+    /// The tenant whose part of the node's budgets the consumer uses: that of its first name, or else of a pattern.
+    pub(crate) fn tenant(&self) -> &str {
+        let named = self.names.iter().chain(&self.prefixes).map(TopicName::tenant);
+        named.chain(self.namespaces.iter().map(|(tenant, _)| tenant.as_str())).next().unwrap_or_default()
     }
 
     fn matches(&self, name: &TopicName) -> bool {

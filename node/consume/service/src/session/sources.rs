@@ -4,18 +4,21 @@ mod discovery;
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_cluster::resource::Resource;
 use meridian_control::{BeginAt, SubscriptionSettings};
 use meridian_model::subscription::SubscriptionKind;
-use meridian_model::{ConsumerId, GroupId, LogId, SubscriptionId, TopicName};
+use meridian_model::{ConsumerId, GroupId, LogId, SubscriptionId, TopicName, UnixMs};
 use meridian_proto::v1::subscribe_request::Request;
 use meridian_proto::v1::subscribe_response::Response;
 use meridian_proto::v1::{
     self, DeliveredRange, ErrorReason, Failure, SourceState, SubscribeConfirmed, SubscribeCredit,
     SubscribeDrain, SubscribeSource,
 };
+use meridian_publish::ClientConnection;
+use meridian_quota::Quotas;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -40,6 +43,8 @@ pub(crate) type KeptRanges = BTreeMap<u32, Vec<DeliveredRange>>;
 /// A consumer's validated parameters.
 pub(crate) struct Consumer {
     pub(crate) channels: PartitionChannels,
+    pub(crate) quotas: Arc<Quotas>,
+    pub(crate) connection: ClientConnection,
     pub(crate) topics: Selection,
     pub(crate) subscription: String,
     pub(crate) id: ConsumerId,
@@ -190,6 +195,25 @@ impl Sources {
             }
             _ => State::Lost { at: now },
         }
+    }
+
+    /// The sources that have not ended, with their topics.
+    pub(super) fn topics(&self) -> impl Iterator<Item = (u32, &TopicName)> {
+        let live = self.sources.iter().filter(|(_, source)| !matches!(source.state, State::Over));
+        live.map(|(number, source)| (*number, &source.topic))
+    }
+
+    pub(super) fn topic(&self, number: u32) -> Option<&TopicName> {
+        self.sources.get(&number).map(|source| &source.topic)
+    }
+
+    pub(super) fn connection(&self) -> &ClientConnection {
+        &self.consumer.connection
+    }
+
+    /// The time by this node's clock.
+    pub(super) fn now(&self) -> UnixMs {
+        self.consumer.channels.links.clocks().now()
     }
 
     /// Builds a failure that names the subscription, topic and partition of a source.
