@@ -88,6 +88,12 @@ impl ControlMachine {
         self.region_share(key).max(FIXED_SHARE)
     }
 
+    /// What divides a node's fixed part of its region's share. A node that is cut off may believe in an earlier and
+    /// larger share, in every region at once.
+    pub fn fixed_share_divisor(&self, key: &QuotaKey) -> u32 {
+        if self.dividing_term(key).is_some() { limits::REGIONS_MAX as u32 } else { 1 }
+    }
+
     /// The state of a limit in the present term. `None` unless it is global and its tenant replicates.
     pub fn divided_limit(&self, key: &QuotaKey) -> Option<RegionShare> {
         let term = self.dividing_term(key)?;

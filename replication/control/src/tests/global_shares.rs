@@ -54,8 +54,10 @@ fn has_rows(cluster: &Cluster) -> bool {
 fn limit_is_divided_only_while_its_tenant_replicates() {
     let mut cluster = limited();
     assert_eq!(cluster.machine.divided_limit(&key()), None);
+    assert_eq!(cluster.machine.fixed_share_divisor(&key()), 1);
     cluster.ok(set(&["eu", "us"], &[]));
     assert_eq!(cluster.machine.region_share(&key()), Share::WHOLE);
+    assert_eq!(cluster.machine.fixed_share_divisor(&key()) as usize, limits::REGIONS_MAX);
     cluster.ok(lend(&cluster, 300_000, 700_000));
     assert_eq!(cluster.machine.region_share(&key()), Share(300_000));
     cluster.ok(set(&["eu"], &[]));
