@@ -36,7 +36,7 @@ const PURE: [&str; 7] = [
 
 /// Directories of crates where clocks and unordered maps are banned: the pure ones that decide what is stored, and
 /// those that run inside the simulator. The checker may measure its own time and look things up by hash.
-const DETERMINISTIC: [&str; 11] = [
+const DETERMINISTIC: [&str; 12] = [
     "model",
     "replication/machine",
     "replication/control",
@@ -46,6 +46,7 @@ const DETERMINISTIC: [&str; 11] = [
     "replication/replica",
     "jepsen/history",
     "jepsen/workload",
+    "node/quota",
     "node/publish",
     "node/consume/core",
 ];
