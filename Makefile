@@ -14,7 +14,7 @@ export RUSTC_WRAPPER ?= $(SCCACHE)
 DEMO ?= $(or $(CARGO_TARGET_DIR),target)/release/meridian-demo
 COMPARE ?= $(or $(CARGO_TARGET_DIR),target)/release/meridian-compare
 
-.PHONY: help setup walls nextest build dist demo bench bench-geo bench-queues bench-partitions check test test-full lint fmt reference deny clean
+.PHONY: help setup walls nextest build dist demo bench bench-geo bench-queues bench-partitions bench-tenants check test test-full lint fmt reference deny clean
 
 help: ## List the targets.
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 18
@@ -53,6 +53,10 @@ bench-queues: setup ## Benchmark consuming: shared, key-shared, fan-out, latency
 bench-partitions: setup ## Benchmark 500 partitions: idle cost, failover and throughput (30 min, needs root).
 	cargo build --release -p meridian -p meridian-compare
 	$(COMPARE) partitions $(BENCH)
+
+bench-tenants: setup ## Benchmark tenants: isolation, the cost of authentication and quotas, and memory (10 min).
+	cargo build --release -p meridian -p meridian-compare
+	$(COMPARE) tenants $(BENCH)
 
 # `make check CRATE=raft` names the package, and TESTS=text picks its tests by name.
 check: nextest ## Lint and test the packages with uncommitted changes.

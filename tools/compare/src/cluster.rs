@@ -53,6 +53,15 @@ pub(crate) fn is_sound(report: &Value) -> bool {
 
 impl Cluster {
     pub(crate) async fn start(meridian: &Path, directory: &Path) -> Result<Self> {
+        Self::start_with_auth(meridian, directory, None).await
+    }
+
+    /// With the file of a bootstrap token, the nodes require authentication.
+    pub(crate) async fn start_with_auth(
+        meridian: &Path,
+        directory: &Path,
+        bootstrap_token_file: Option<&Path>,
+    ) -> Result<Self> {
         let ports: [u16; NODES * 2] = free_ports()?;
         let at = |port: u16| format!("127.0.0.1:{port}");
         let address = |node: usize| (at(ports[node * 2]), at(ports[node * 2 + 1]));
@@ -76,6 +85,9 @@ impl Cluster {
             insert(&mut config, "cluster", "nodes", toml::Value::Array(seed_nodes.clone()));
             insert(&mut config, "listen", "client", client.into());
             insert(&mut config, "listen", "raft", raft.into());
+            if let Some(token_file) = bootstrap_token_file {
+                insert(&mut config, "auth", "bootstrap_token_file", path(token_file));
+            }
             let file = own.join("meridian.toml");
             std::fs::write(&file, config.to_string())?;
             let file = file.to_str().context("the path is not UTF-8")?;
@@ -97,11 +109,19 @@ impl Cluster {
         child::await_idle(|| self.nodes.iter().filter_map(Server::pid).collect()).await;
     }
 
+    /// The nodes' client addresses.
+    pub(crate) fn servers(&self) -> Vec<&str> {
+        self.servers.split(',').collect()
+    }
+
+    /// The current memory use of each node.
+    pub(crate) fn memory_by_node(&self) -> Result<Vec<Memory>> {
+        self.nodes.iter().filter_map(Server::pid).map(child::memory_of).collect()
+    }
+
     /// The current memory use of the node with the most anonymous memory.
     pub(crate) fn memory(&self) -> Result<Memory> {
-        let pids = self.nodes.iter().filter_map(Server::pid);
-        let each = pids.map(child::memory_of).collect::<Result<Vec<_>>>()?;
-        Ok(each.into_iter().max_by_key(|memory| memory.anonymous_kib).unwrap_or_default())
+        Ok(self.memory_by_node()?.into_iter().max_by_key(|memory| memory.anonymous_kib).unwrap_or_default())
     }
 
     /// Runs `meridian bench publish` against the nodes.

@@ -4,6 +4,7 @@
 //! - `make bench-queues`: the cost of consuming.
 //! - `make bench-geo`: geo-replication throughput and lag.
 //! - `make bench-partitions`: the cost of many partitions, and their failover time.
+//! - `make bench-tenants`: isolation between tenants, and the cost of authentication, quotas and many tenants.
 //!
 //! Each reports ratios, and fails only on wrong data or a run that could not be completed.
 
@@ -16,6 +17,7 @@ mod queues;
 mod ratios;
 mod regions;
 mod report;
+mod tenants;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -73,6 +75,8 @@ enum Command {
     Queues(queues::QueuesArgs),
     /// Measure two regions: catch-up rate, replication lag, and the effect on publishing
     Regions(regions::RegionsArgs),
+    /// Measure tenants: latency beside a flooding neighbour, the cost of authentication and quotas, and memory
+    Tenants(tenants::TenantsArgs),
 }
 
 /// Above this many bytes, the half-rate load runs with retention instead of verification.
@@ -93,6 +97,7 @@ async fn main() -> ExitCode {
             Some(Command::Partitions(args)) => Box::pin(partitions::run(args)).await,
             Some(Command::Queues(args)) => Box::pin(queues::run(args)).await,
             Some(Command::Regions(args)) => Box::pin(regions::run(args)).await,
+            Some(Command::Tenants(args)) => Box::pin(tenants::run(args)).await,
             None => Box::pin(run(args)).await,
         }
     };
