@@ -1,8 +1,10 @@
 //! The demo: publishes 20,000 flights under faults and verifies every replica.
 //!
-//! With three regions it isolates one and kills another. With one region it kills leaders.
+//! With three regions it isolates one and kills another. With one region it kills leaders. In both cases a second
+//! tenant floods under a quota.
 
 mod flights;
+mod flood;
 mod geo;
 mod kills;
 mod publishing;
@@ -20,10 +22,12 @@ use meridian_harness::cluster::{Cluster, Setup};
 use meridian_harness::run::Run;
 use meridian_sdk::admin::NewTopic;
 
+use crate::flood::Flood;
 use crate::report::Report;
 
 /// Publish 20,000 flights in three regions, isolate one region and kill another, and check that every region
-/// stores each flight exactly once. With --regions 1, kill leaders instead.
+/// stores each flight exactly once. With --regions 1, kill leaders instead. Meanwhile a second tenant floods, and must
+/// be held to its quota.
 #[derive(Parser)]
 struct Args {
     /// File of flights, one JSON object per line
@@ -54,8 +58,8 @@ const PRODUCERS: usize = 4;
 async fn main() -> ExitCode {
     let args = Args::parse();
     let outcome = match args.regions {
-        1 => run(args).await,
-        _ => geo::run(args).await,
+        1 => Box::pin(run(args)).await,
+        _ => Box::pin(geo::run(args)).await,
     };
     match outcome {
         Ok(true) => ExitCode::SUCCESS,
@@ -92,9 +96,14 @@ async fn run(args: Args) -> Result<bool> {
     for id in cluster.ids() {
         console.print(format!("  node {id} listens at {}", cluster.address(id)));
     }
-    let client = cluster.client(1)?;
-    client.admin().create_topic(NewTopic::new(TOPIC, PARTITIONS)).await.context("create the topic")?;
+    let admin = cluster.client(1)?.admin();
+    let (created, flood) = tokio::join!(
+        admin.create_topic(NewTopic::new(TOPIC, PARTITIONS)),
+        Box::pin(Flood::prepare(&cluster))
+    );
+    created.context("create the topic")?;
     console.print(format!("topic {TOPIC:?}: {PARTITIONS} partitions, three replicas each"));
+    let flood = flood.context("create the flooding tenant")?.start(&console);
     let progress = Arc::new(publishing::Progress::new(flights.len() as u64));
     let began = Instant::now();
     let (published, killed) = tokio::join!(
@@ -102,6 +111,7 @@ async fn run(args: Args) -> Result<bool> {
         kills::kill_leaders(&cluster, &console, args.kills, Arc::clone(&progress)),
     );
     progress.finish();
+    flood.stop();
     let published = published?;
     let killed = killed?;
     let publishing_s = began.elapsed().as_secs_f64();
@@ -114,6 +124,7 @@ async fn run(args: Args) -> Result<bool> {
     let replicas = readback::read_all(&cluster, &console, TOPIC, PARTITIONS).await?;
     let check = meridian_checker::check_delivery(&flights::records(&flights), &replicas.records);
     let report = Report::new(flights.len(), keys, publishing_s, &published, killed, &replicas, check);
+    let report = report.with_flood(flood.finish().await?);
     report.write(&args.report)?;
     report.print(&args.report);
     drop(cluster);

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use meridian_checker::DeliveryReport;
 use serde::Serialize;
 
+use crate::flood::FloodResult;
 use crate::kills::Kill;
 use crate::publishing::Published;
 use crate::readback::Replicas;
@@ -26,6 +27,7 @@ pub(crate) struct Report {
     chains_agree: bool,
     replicas_read: usize,
     faults: Vec<String>,
+    flood: Option<FloodResult>,
 }
 
 impl Report {
@@ -52,7 +54,13 @@ impl Report {
             chains_agree: replicas.chains_agree,
             replicas_read: replicas.records.len(),
             faults: check.faults.iter().map(ToString::to_string).collect(),
+            flood: None,
         }
+    }
+
+    /// Adds the flooding tenant's result, whose faults fail the run.
+    pub(crate) fn with_flood(self, flood: FloodResult) -> Self {
+        Self { passed: self.passed && flood.faults().is_empty(), flood: Some(flood), ..self }
     }
 
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
@@ -77,8 +85,14 @@ impl Report {
         row("replicas read back", self.replicas_read.to_string());
         row("flights lost, duplicated or out of order", lost.to_string());
         row("hash chains of the replicas", if self.chains_agree { "agree".into() } else { "DIFFER".into() });
+        if let Some(flood) = &self.flood {
+            flood.print(row);
+        }
         println!();
         for fault in self.faults.iter().take(10) {
+            println!("  {fault}");
+        }
+        for fault in self.flood.iter().flat_map(FloodResult::faults) {
             println!("  {fault}");
         }
         println!("  {}", if self.passed { "PASSED" } else { "FAILED" });
@@ -110,6 +124,13 @@ mod tests {
         let published = Published { acked: 30, duplicates: 0, errors: 0 };
         let kill = Kill { node: 1, partition: 0, without_leader_ms: 900, restart_ms: 100 };
         Report::new(30, 3, 1.0, &published, vec![kill], &replicas, check)
+    }
+
+    #[test]
+    fn flood_fault_fails_an_otherwise_faultless_run() {
+        let passes = |flood| judged(flights()).with_flood(flood).passed;
+        assert!(passes(FloodResult::within_quota()));
+        assert!(!passes(FloodResult::never_throttled()));
     }
 
     #[test]

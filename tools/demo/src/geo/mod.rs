@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use meridian_harness::cluster::Setup;
 use meridian_harness::regions::{Condition, Regions};
 use meridian_sdk::admin::NewTopic;
@@ -18,10 +18,29 @@ use meridian_sdk::admin::NewTopic;
 use self::airports::{Airports, REGIONS};
 use self::report::Report;
 use crate::flights::{self, Flight};
+use crate::flood::Flood;
 use crate::{Args, Console, PARTITIONS, TOPIC, publishing};
 
 /// How long a byte takes from region to region, one way.
 const DELAY: Duration = Duration::from_millis(20);
+/// The region of the flooding tenant. It is neither isolated nor killed, so only the quota slows the flood.
+const FLOODED_REGION: &str = "east";
+
+/// Starts and links the regions, and creates the flights' topic and the flooding tenant.
+async fn start(console: &Console) -> Result<(Arc<Regions>, Flood)> {
+    console.print("starting three regions of three nodes, each node in its own process");
+    let regions = Arc::new(Regions::start("demo", &REGIONS, Setup::default()).await?);
+    regions.set_all(Condition { delay: DELAY, ..Condition::default() });
+    regions.link().await?;
+    let preparing = Box::pin(Flood::prepare(regions.cluster(FLOODED_REGION)?));
+    let (created, flood) = tokio::join!(regions.create_topic(NewTopic::new(TOPIC, PARTITIONS)), preparing);
+    created?;
+    let delay_ms = DELAY.as_millis();
+    console.print(format!(
+        "all regions linked with {delay_ms} ms of delay; topic {TOPIC:?} has {PARTITIONS} partitions in each"
+    ));
+    Ok((regions, flood.context("create the flooding tenant")?))
+}
 
 /// Runs the demonstration. `true`: everything was as promised.
 pub(crate) async fn run(args: Args) -> Result<bool> {
@@ -34,21 +53,14 @@ pub(crate) async fn run(args: Args) -> Result<bool> {
     }
     let spread = by_region.iter().map(|(region, flights)| format!("{} {region}", flights.len()));
     console.print(format!("{} flights: {}", flights.len(), spread.collect::<Vec<_>>().join(", ")));
-    console.print("starting three regions of three nodes, each node in its own process");
-    let regions = Arc::new(Regions::start("demo", &REGIONS, Setup::default()).await?);
-    regions.set_all(Condition { delay: DELAY, ..Condition::default() });
-    regions.link().await?;
-    regions.create_topic(NewTopic::new(TOPIC, PARTITIONS)).await?;
-    let delay_ms = DELAY.as_millis();
-    console.print(format!(
-        "all regions linked with {delay_ms} ms of delay; topic {TOPIC:?} has {PARTITIONS} partitions in each"
-    ));
+    let (regions, flood) = Box::pin(start(&console)).await?;
     let consumers = reading::Consumers::open(&regions).await?;
     let failover_consumer = failover::FailoverConsumer::open(&regions).await?;
     console.print(format!(
         "one consumer per region, and a failover consumer of a replicated subscription, starting in {}",
         failover::HOMES[0]
     ));
+    let flood = flood.start(&console);
     let progress = Arc::new(publishing::Progress::new(flights.len() as u64));
     let began = Instant::now();
     let publishing = by_region.iter().map(async |(region, part)| {
@@ -60,6 +72,7 @@ pub(crate) async fn run(args: Args) -> Result<bool> {
         faults::inject(&regions, &console, &consumers, Arc::clone(&progress)),
     );
     progress.finish();
+    flood.stop();
     let (published, happened) = (published?, happened?);
     let publishing_s = began.elapsed().as_secs_f64();
     let published = publishing::Published::sum(&published);
@@ -87,6 +100,7 @@ pub(crate) async fn run(args: Args) -> Result<bool> {
         &replicas,
         check,
     );
+    let report = report.with_flood(flood.finish().await?);
     report.write(&args.report)?;
     report.print(&args.report);
     // Dropped otherwise, they keep their logs and data as evidence of a failure.

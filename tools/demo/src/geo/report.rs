@@ -11,6 +11,7 @@ use super::failover::FailoverResult;
 use super::faults::InjectedFaults;
 use super::reading::{AllReplicas, Consumed};
 use crate::flights::{self, Flight};
+use crate::flood::FloodResult;
 use crate::publishing::Published;
 
 /// The closing report.
@@ -35,6 +36,7 @@ pub(crate) struct Report {
     /// Logs of which two regions compared their chains.
     logs_compared: usize,
     faults: Vec<String>,
+    flood: Option<FloodResult>,
 }
 
 impl Report {
@@ -72,7 +74,13 @@ impl Report {
             chains_agree: everywhere.chains_agree,
             logs_compared: everywhere.compared,
             faults: check.faults.iter().map(ToString::to_string).collect(),
+            flood: None,
         }
+    }
+
+    /// Adds the flooding tenant's result, whose faults fail the run.
+    pub(crate) fn with_flood(self, flood: FloodResult) -> Self {
+        Self { passed: self.passed && flood.faults().is_empty(), flood: Some(flood), ..self }
     }
 
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
@@ -122,8 +130,14 @@ impl Report {
         row("flights lost, duplicated or out of order", self.faults.len().to_string());
         row("logs compared between regions", self.logs_compared.to_string());
         row("hash chains", if self.chains_agree { "agree".into() } else { "DIFFER".into() });
+        if let Some(flood) = &self.flood {
+            flood.print(row);
+        }
         println!();
         for fault in self.faults.iter().take(10) {
+            println!("  {fault}");
+        }
+        for fault in self.flood.iter().flat_map(FloodResult::faults) {
             println!("  {fault}");
         }
         println!("  {}", if self.passed { "PASSED" } else { "FAILED" });
@@ -178,6 +192,13 @@ mod tests {
         for failover_result in [lost, forgot, stayed] {
             assert!(!judged_with(crate::flights::records(&flights()), 30, failover_result).passed);
         }
+    }
+
+    #[test]
+    fn flood_fault_fails_an_otherwise_faultless_run() {
+        let passes = |flood| judged(crate::flights::records(&flights()), 30).with_flood(flood).passed;
+        assert!(passes(FloodResult::within_quota()));
+        assert!(!passes(FloodResult::never_throttled()));
     }
 
     #[test]
