@@ -99,6 +99,18 @@ anomalies! {
     DlqWrong = "dlq-wrong" of Sub6,
     /// Twice in the dead-letter topic.
     DlqDuplicate = "dlq-duplicate" of Sub6,
+    /// More was admitted in some window than a rate limit and its burst allow.
+    QuotaExceeded = "quota-exceeded" of Ten1,
+    /// A backlogged tenant got less than 90 % of its rate limit.
+    QuotaUnused = "quota-unused" of TenUse,
+    /// A backlogged tenant got less than 90 % of its weighted share of a node.
+    Unfair = "unfair" of Ten2,
+    /// A flood more than doubled the p99 of a light tenant.
+    Noisy = "noisy" of Ten2,
+    /// A response revealed another tenant's resource.
+    Leak = "leak" of Ten3,
+    /// Admitted or delivered more than 5 s after a revocation.
+    RevokeLeak = "revoke-leak" of Ten4,
 }
 
 impl fmt::Display for AnomalyKind {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_history::{Control, Fault, FaultPhase, History, Kind, Op, OpenProducer, Publish};
 
-use crate::{partition_view::PartitionView, sub_view::Subscriptions};
+use crate::{partition_view::PartitionView, sub_view::Subscriptions, tenant_view::Tenants};
 
 /// A borrowed, sorted view of a history.
 #[derive(Debug, Default)]
@@ -14,6 +14,7 @@ pub(crate) struct Index<'a> {
     pub(crate) controls: Vec<(&'a Op, &'a Control)>,
     pub(crate) faults: Vec<(&'a Op, &'a Fault)>,
     pub(crate) subscriptions: Subscriptions<'a>,
+    pub(crate) tenants: Tenants<'a>,
     /// When the last heal ended; zero if nothing was healed.
     pub(crate) healed_ns: u64,
     /// Why the history cannot be trusted as a record.
@@ -70,6 +71,13 @@ impl<'a> Index<'a> {
             | Kind::Drain(_)
             | Kind::FinalState(_)
             | Kind::DeadLetters(_) => self.subscriptions.place(op),
+            Kind::SetQuota(_)
+            | Kind::Offer(_)
+            | Kind::Admit(_)
+            | Kind::Receive(_)
+            | Kind::Revoke(_)
+            | Kind::Canaries(_)
+            | Kind::Probe(_) => self.tenants.place(op),
         }
     }
 
@@ -107,6 +115,13 @@ fn problem_with(op: &Op) -> Option<&'static str> {
         Kind::Drain(call) => call.drained.is_some(),
         Kind::FinalState(call) => call.state.is_some(),
         Kind::DeadLetters(call) => call.letters.is_some(),
+        Kind::SetQuota(call) => call.set.is_some(),
+        Kind::Offer(call) => call.ended.is_some(),
+        Kind::Admit(call) => call.admitted.is_some(),
+        Kind::Receive(call) => call.received.is_some(),
+        Kind::Revoke(call) => call.revoked.is_some(),
+        Kind::Canaries(call) => call.created.is_some(),
+        Kind::Probe(call) => call.response.is_some(),
     };
     (op.is_ok() && !answered).then_some("it is ok but has no answer")
 }

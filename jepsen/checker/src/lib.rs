@@ -1,4 +1,4 @@
-//! Checks from a history alone whether the log, the metadata and subscriptions kept their guarantees.
+//! Checks from a history alone whether the log, the metadata, subscriptions and tenancy kept their guarantees.
 //!
 //! [`check`] is a pure function from a [`History`] to a [`Report`]: a verdict for each numbered guarantee, the
 //! anomalies by name, and counts of what was examined. Offsets give the order of a log, so every LOG guarantee is
@@ -11,7 +11,7 @@
 //! favour or reported as unknown.
 //!
 //! Each guarantee has its own file. Liveness bounds are left to the harness, and [`check`] covers no guarantee about
-//! regions or tenants.
+//! regions.
 
 mod anomaly;
 mod ctl1_linearizable;
@@ -55,6 +55,11 @@ mod sub_spans;
 mod sub_stored;
 mod sub_view;
 mod table;
+mod ten1_quota;
+mod ten2_fair;
+mod ten3_private;
+mod ten4_revoked;
+mod tenant_view;
 
 pub use anomaly::{Anomaly, AnomalyKind};
 pub use delivery::{DeliveryFault, DeliveryReport, Record, check_delivery};
@@ -71,7 +76,7 @@ use meridian_history::History;
 /// Judges a history by every promise.
 pub fn check(history: &History, options: &Options) -> Report {
     let index = Index::of(history);
-    let mut report = Report::about(history, &index);
+    let mut report = Report::about(history, &index, options);
     for promise in Promise::ALL {
         let findings: Findings = match promise {
             Promise::Run => run_sound::check(history, &index),
@@ -92,6 +97,11 @@ pub fn check(history: &History, options: &Options) -> Report {
             Promise::Sub4 => sub4_one_possession::check(&index, options),
             Promise::Sub5 => sub5_key_order::check(&index, options),
             Promise::Sub6 => sub6_exact::check(&index, options),
+            Promise::Ten1 => ten1_quota::check(&index),
+            Promise::TenUse => ten1_quota::check_use(&index),
+            Promise::Ten2 => ten2_fair::check(&index),
+            Promise::Ten3 => ten3_private::check(&index),
+            Promise::Ten4 => ten4_revoked::check(&index),
         };
         report.add(promise, findings.settle(options.demanded.contains(&promise)));
     }

@@ -9,6 +9,8 @@ use crate::promise::Promise;
 pub struct Options {
     /// Promises the run must have exercised: one that examined nothing is then `unknown` and not `idle`.
     pub demanded: BTreeSet<Promise>,
+    /// Guarantees that are judged and reported, but whose verdicts do not decide whether the run passes.
+    pub aims: BTreeSet<Promise>,
     /// Time for the search of one key or one partition.
     pub search_each_max: Duration,
     /// Time for all searches together.
@@ -29,6 +31,7 @@ impl Default for Options {
         use Promise::{Log1, Log2, Log3, Log4, Log5, Log7, Log8, Run};
         Self {
             demanded: BTreeSet::from([Run, Log1, Log2, Log3, Log4, Log5, Log7, Log8]),
+            aims: BTreeSet::new(),
             search_each_max: Duration::from_secs(10),
             search_total_max: Duration::from_secs(120),
             search_ops_max: 150,
@@ -39,6 +42,18 @@ impl Default for Options {
 }
 
 impl Options {
+    /// For a history of tenants, which has no reads of a log to judge: demands a sound run and these guarantees.
+    pub fn of_tenants(demanded: &[Promise]) -> Self {
+        Self { demanded: demanded.iter().copied().chain([Promise::Run]).collect(), ..Self::default() }
+    }
+
+    /// The same options, only reporting on this guarantee.
+    #[must_use]
+    pub fn aiming_at(mut self, promise: Promise) -> Self {
+        self.aims.insert(promise);
+        self
+    }
+
     /// The same options, demanding this promise too.
     #[must_use]
     pub fn demanding(mut self, promise: Promise) -> Self {

@@ -43,11 +43,21 @@ pub enum Promise {
     Sub5,
     /// Delays, expiry and dead letters are exact.
     Sub6,
+    /// A tenant is held to its rate limit.
+    Ten1,
+    /// The lower bound of TEN-1: a backlogged tenant gets at least 90 % of its rate limit.
+    TenUse,
+    /// Tenants share a saturated node by weight, and a light one keeps its latency.
+    Ten2,
+    /// A tenant learns nothing of another tenant's resources.
+    Ten3,
+    /// A revocation takes effect within 5 s.
+    Ten4,
 }
 
 impl Promise {
     /// Every promise, in the order of the report.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 23] = [
         Self::Run,
         Self::Log1,
         Self::Log2,
@@ -66,6 +76,11 @@ impl Promise {
         Self::Sub4,
         Self::Sub5,
         Self::Sub6,
+        Self::Ten1,
+        Self::TenUse,
+        Self::Ten2,
+        Self::Ten3,
+        Self::Ten4,
     ];
 
     /// Its number, as in the list of promises.
@@ -89,6 +104,11 @@ impl Promise {
             Self::Sub4 => "SUB-4",
             Self::Sub5 => "SUB-5",
             Self::Sub6 => "SUB-6",
+            Self::Ten1 => "TEN-1",
+            Self::TenUse => "TEN-USE",
+            Self::Ten2 => "TEN-2",
+            Self::Ten3 => "TEN-3",
+            Self::Ten4 => "TEN-4",
         }
     }
 }

@@ -1,6 +1,9 @@
 //! The report: a verdict for each guarantee, with its evidence.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use meridian_history::{Header, History};
 use serde::Serialize;
@@ -8,6 +11,7 @@ use serde::Serialize;
 use crate::{
     anomaly::{Anomaly, AnomalyKind},
     index::Index,
+    options::Options,
     promise::Promise,
     table,
 };
@@ -57,17 +61,21 @@ pub struct Report {
     pub acked_messages: u64,
     /// The verdicts.
     pub promises: BTreeMap<Promise, Finding>,
+    /// The guarantees whose verdicts are only reported.
+    pub aims: BTreeSet<Promise>,
 }
 
 impl Report {
-    pub(crate) fn about(history: &History, index: &Index<'_>) -> Self {
-        let acked = index.partitions.values().map(|view| view.acks().count() as u64).sum();
+    pub(crate) fn about(history: &History, index: &Index<'_>, options: &Options) -> Self {
+        let in_logs: usize = index.partitions.values().map(|view| view.acks().count()).sum();
+        let of_tenants = index.tenants.admits.iter().filter(|(op, _)| op.is_ok()).count();
         Self {
             pass: false,
             header: history.header.clone(),
             ops: history.ops.len() as u64,
-            acked_messages: acked,
+            acked_messages: (in_logs + of_tenants) as u64,
             promises: BTreeMap::new(),
+            aims: options.aims.clone(),
         }
     }
 
@@ -79,12 +87,17 @@ impl Report {
     /// Whether the history shows a correct system: something was acked, nothing failed, nothing is unknown.
     pub fn is_pass(&self) -> bool {
         let kept = |finding: &Finding| matches!(finding.verdict, Verdict::Pass | Verdict::Idle);
-        self.acked_messages > 0 && self.promises.values().all(kept)
+        self.acked_messages > 0 && self.gates().all(kept)
     }
 
     /// Whether some promise was broken, as opposed to not shown to be kept.
     pub fn is_fail(&self) -> bool {
-        self.promises.values().any(|finding| matches!(finding.verdict, Verdict::Fail { .. }))
+        self.gates().any(|finding| matches!(finding.verdict, Verdict::Fail { .. }))
+    }
+
+    /// The findings that decide whether the run passes.
+    fn gates(&self) -> impl Iterator<Item = &Finding> {
+        self.promises.iter().filter(|(promise, _)| !self.aims.contains(*promise)).map(|(_, finding)| finding)
     }
 
     /// The verdict on one promise.

@@ -11,7 +11,8 @@ pub(crate) fn print(report: &Report, f: &mut fmt::Formatter<'_>) -> fmt::Result 
     let seed = report.header.seed.map_or_else(String::new, |seed| format!(", seed {seed}"));
     writeln!(f, "{} operations, {} acked messages{seed}", report.ops, report.acked_messages)?;
     for (promise, finding) in &report.promises {
-        writeln!(f, "{promise:<8} {:<8} {}", word(&finding.verdict), counts(finding))?;
+        let aim = if report.aims.contains(promise) { " (only an aim)" } else { "" };
+        writeln!(f, "{promise:<8} {:<8} {}{aim}", word(&finding.verdict), counts(finding))?;
         match &finding.verdict {
             Verdict::Fail { totals, anomalies } => {
                 for (kind, total) in totals {

@@ -26,6 +26,7 @@ mod reader;
 mod recorder;
 mod settlement;
 mod subscription;
+mod tenant;
 mod writer;
 
 pub use clock::{Clock, MonotonicClock};
@@ -43,4 +44,5 @@ pub use reader::{History, ReadError, Reader};
 pub use recorder::{Pending, RecordError, Recorder};
 pub use settlement::{DeadLetter, DeadLetters, Drain, Drained, FinalState, SettledState, Source, Span};
 pub use subscription::{Done, Join, Part, Parting, Place, Seek, Sought, Subscribe, SubscriptionKind};
+pub use tenant::{Access, Admit, Admitted, Canaries, Load, Offer, Probe, Quota, Receive, Revoke, SetQuota};
 pub use writer::Writer;

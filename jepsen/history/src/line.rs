@@ -9,8 +9,8 @@ use crate::op::Op;
 /// Name of the schema, in every header.
 pub const SCHEMA: &str = "meridian-history";
 
-/// Version of the schema this crate writes. Version 2 added what clients of subscriptions do.
-pub const SCHEMA_VERSION: u32 = 2;
+/// Version of the schema this crate writes. Version 2 added subscriptions, and version 3 tenants.
+pub const SCHEMA_VERSION: u32 = 3;
 
 /// The oldest version this crate reads: each version only adds to the one before it.
 pub const SCHEMA_VERSION_MIN: u32 = 1;

@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Ack, Appended, Chain, ChainHead, Control, ControlAnswer, DeadLetter, DeadLetters, Deliver, Delivery,
-    Done, Drain, Drained, EndOffset, Extend, Fault, FaultEffect, FinalRead, FinalState, Join, LeaseEnd,
-    LogStart, Nack, OpenProducer, Page, Part, Publish, Read, Scan, Seek, Settled, SettledState, Sought,
-    Subscribe,
+    Ack, Admit, Admitted, Appended, Canaries, Chain, ChainHead, Control, ControlAnswer, DeadLetter,
+    DeadLetters, Deliver, Delivery, Done, Drain, Drained, EndOffset, Extend, Fault, FaultEffect, FinalRead,
+    FinalState, Join, LeaseEnd, LogStart, Nack, Offer, OpenProducer, Page, Part, Probe, Publish, Read,
+    Receive, Revoke, Scan, Seek, SetQuota, Settled, SettledState, Sought, Subscribe,
 };
 
 /// Number of an operation, unique within its history, given in order of invocation.
@@ -139,6 +139,20 @@ kinds! {
     FinalState { state: SettledState },
     /// Read dead letters.
     DeadLetters { letters: Vec<DeadLetter> },
+    /// Set a tenant's quota.
+    SetQuota { set: Done },
+    /// Offer a load as a tenant.
+    Offer { ended: Done },
+    /// Publish a batch as a tenant.
+    Admit { admitted: Admitted },
+    /// Receive a message as a tenant.
+    Receive { received: Done },
+    /// Revoke a token or a grant.
+    Revoke { revoked: Done },
+    /// Create resources that other tenants must not see.
+    Canaries { created: Done },
+    /// Ask about another tenant's resources.
+    Probe { response: String },
 }
 
 impl Kind {
@@ -166,6 +180,13 @@ impl Kind {
             Self::Drain(_) => "drain",
             Self::FinalState(_) => "final_state",
             Self::DeadLetters(_) => "dead_letters",
+            Self::SetQuota(_) => "set_quota",
+            Self::Offer(_) => "offer",
+            Self::Admit(_) => "admit",
+            Self::Receive(_) => "receive",
+            Self::Revoke(_) => "revoke",
+            Self::Canaries(_) => "canaries",
+            Self::Probe(_) => "probe",
         }
     }
 }

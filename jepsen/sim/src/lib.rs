@@ -9,6 +9,7 @@
 //!
 //! [`Spec::of_regions`] simulates several such regions over links that are delayed and cut, while leaders and whole
 //! regions die. With [`Spec::of_operators`], faults accompany operator events instead of following a schedule.
+//! [`Spec::of_tenants`] runs tenants with tokens and quotas.
 //!
 //! Real sockets, disks and processes (see `jepsen/harness`), RocksDB and TLS are not covered.
 // Hosts are named by their number everywhere: in plans, traces and tables.
@@ -30,6 +31,7 @@ mod plant;
 mod regions;
 mod run;
 mod sweep;
+mod tenants;
 mod trace;
 mod witness;
 mod workload;
@@ -38,3 +40,4 @@ pub use outcome::Outcome;
 pub use plant::Plant;
 pub use run::{Spec, run};
 pub use sweep::{Summary, run_apart, sweep};
+pub use tenants::TenantScenario;

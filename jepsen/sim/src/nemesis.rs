@@ -55,7 +55,8 @@ impl Nemesis {
         }
     }
 
-    fn install(&mut self, sim: &mut Sim<'_>, planned: Planned) {
+    /// Installs a fault now. [`Self::act`] heals it when its end is due.
+    pub(crate) fn install(&mut self, sim: &mut Sim<'_>, planned: Planned) {
         let fault = planned.fault.clone();
         let pending = self.recorder.invoke(PROCESS, call(&fault, FaultPhase::Installed));
         self.trace.record(

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use meridian_config::{
-    ClusterConfig, Config, GeoConfig, ListenConfig, NodeConfig, SeedNodeConfig, StorageConfig,
+    AuthConfig, ClusterConfig, Config, GeoConfig, ListenConfig, NodeConfig, SeedNodeConfig, StorageConfig,
 };
 use meridian_model::{Incarnation, Region};
 use meridian_raft::runtime::next_random;
@@ -35,11 +35,17 @@ pub(crate) struct Site {
     pub(crate) region: Option<Region>,
     /// How long its disk takes for a write, in microseconds.
     pub(crate) disk_us: u64,
+    /// The throughput of its disk, if that is limited.
+    pub(crate) disk_bytes_per_second: Option<u32>,
     pub(crate) skew_ms: i64,
     /// From which the names of its disks follow: another one for each machine of a run.
     pub(crate) seed: String,
     /// Its disk will lie about syncs. The node is told, or it would report a rollback before the checkers see a loss.
     pub(crate) lies: bool,
+    /// Whether active replicas get a new Raft instance now and then, which is a fault.
+    pub(crate) renews_replicas: bool,
+    /// The node's `[auth]` section.
+    pub(crate) auth: Option<AuthConfig>,
 }
 
 impl Site {
@@ -130,7 +136,10 @@ impl Machine {
         };
         let engine = TracedEngine { node: Arc::clone(&host), engine, trace: Arc::clone(&self.trace) };
         let engine: Arc<dyn Engine> = Arc::new(engine);
-        let (writer, writes) = Writer::new(Arc::clone(&engine));
+        let (mut writer, writes) = Writer::new(Arc::clone(&engine));
+        if let Some(bytes_per_second) = self.site.disk_bytes_per_second {
+            writer = writer.with_throughput(bytes_per_second);
+        }
         let net = Net::new(host, Arc::clone(&self.trace));
         let parts = NodeParts {
             disk: Disk::inline(engine),
@@ -156,7 +165,7 @@ impl Machine {
                 }
                 error => error.to_string(),
             },
-            error = self.renew(&registry) => error.to_string(),
+            error = self.renew(&registry), if self.site.renews_replicas => error.to_string(),
         };
         Err(format!("{} stopped unexpectedly: {error}", self.site.host()).into())
     }
@@ -298,7 +307,7 @@ fn config(site: &Site, raft_port: u16) -> Config {
             ..ListenConfig::default()
         },
         tls: None,
-        auth: None,
+        auth: site.auth.clone(),
         geo: site.region.clone().map(GeoConfig::new),
         raft: Default::default(),
         membership: Default::default(),

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::plant::Plant;
 use crate::run::{Raw, Spec};
+use crate::tenants::TenantScenario;
 
 /// A run and its verdict.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -22,6 +23,8 @@ pub struct Outcome {
     pub plant: Plant,
     /// The operator events that were planned, by name. `faults` counts those that took effect.
     pub events: Vec<String>,
+    /// The scenario, if it was a run of the tenants workload.
+    pub tenants: Option<TenantScenario>,
     /// Whether the checker passes it and nothing else went wrong.
     pub pass: bool,
     /// Why it does not pass, one reason a line.
@@ -60,6 +63,7 @@ pub(crate) fn judge(spec: &Spec, raw: Raw, begun: Instant) -> Result<Outcome> {
         // Retention may have removed all there was to look up.
         options = options.excusing(Promise::Log1).excusing(Promise::Log2);
     }
+    let options = spec.tenants.map_or(options, TenantScenario::options);
     let report = meridian_checker::check(&history, &options);
     let finding = report.promises.get(&Promise::LogSearch);
     let searched = finding.and_then(|finding| finding.examined.get("operations searched")).copied();
@@ -72,6 +76,7 @@ pub(crate) fn judge(spec: &Spec, raw: Raw, begun: Instant) -> Result<Outcome> {
         regions: spec.regions,
         plant: spec.plant,
         events: spec.events.iter().map(ToString::to_string).collect(),
+        tenants: spec.tenants,
         pass,
         reasons,
         anomalies: report.totals().into_iter().map(|(kind, count)| (kind.name().to_owned(), count)).collect(),
@@ -110,6 +115,7 @@ impl Outcome {
             regions: spec.regions,
             plant: spec.plant,
             events: spec.events.iter().map(ToString::to_string).collect(),
+            tenants: spec.tenants,
             pass: false,
             reasons: vec![why],
             anomalies: BTreeMap::new(),
@@ -143,6 +149,9 @@ impl Outcome {
         }
         if !self.events.is_empty() {
             more.push_str(&format!(" --events {}", self.events.join(",")));
+        }
+        if let Some(scenario) = self.tenants {
+            more.push_str(&format!(" --tenants {scenario}"));
         }
         format!("cargo run -p meridian-sim -- --seed {seed}{more} --trace seed-{seed}.trace")
     }

@@ -18,6 +18,9 @@ pub enum Plant {
     /// A fault in the partition machine.
     #[cfg(debug_assertions)]
     Machine(meridian_machine::Mutant),
+    /// A fault in the gate, the quotas or the fair queue.
+    #[cfg(debug_assertions)]
+    Tenancy(meridian_access::planted::Fault),
 }
 
 impl Plant {
@@ -26,6 +29,16 @@ impl Plant {
         let all = [Self::None, Self::LyingDisks, Self::UnconfirmedEnd].into_iter();
         #[cfg(debug_assertions)]
         let all = all.chain(meridian_machine::Mutant::ALL.into_iter().map(Self::Machine));
+        #[cfg(debug_assertions)]
+        let all = {
+            use meridian_access::planted::Fault::{
+                DenialRevealsExistence, FifoScheduler, LimitPerNode, StreamsOutliveRevocation,
+            };
+            all.chain(
+                [LimitPerNode, FifoScheduler, DenialRevealsExistence, StreamsOutliveRevocation]
+                    .map(Self::Tenancy),
+            )
+        };
         all.collect()
     }
 }
@@ -38,6 +51,8 @@ impl fmt::Display for Plant {
             Self::UnconfirmedEnd => f.pad("unconfirmed-end"),
             #[cfg(debug_assertions)]
             Self::Machine(mutant) => f.pad(&format!("{mutant:?}")),
+            #[cfg(debug_assertions)]
+            Self::Tenancy(fault) => f.pad(fault.name()),
         }
     }
 }

@@ -18,6 +18,7 @@ use crate::operators::{Executor, Setting};
 use crate::outcome::Outcome;
 use crate::plan::{BOSS, CLIENTS, HOSTS, NODES, Plan};
 use crate::plant::Plant;
+use crate::tenants::{self, TenantScenario};
 use crate::trace::{Event, Trace};
 use crate::witness::Witness;
 use crate::workload::{Scene, supervise, work};
@@ -40,6 +41,8 @@ pub struct Spec {
     pub plant: Plant,
     /// Operator events, in order. With any, the work lasts until they are over, whatever `seconds` says.
     pub events: Vec<OperatorEvent>,
+    /// Runs the tenants workload in one region, instead of the usual clients, faults and events.
+    pub tenants: Option<TenantScenario>,
     /// Where the trace goes as text, beside its hash.
     pub trace: Option<PathBuf>,
     /// Where the history goes.
@@ -60,6 +63,7 @@ impl Spec {
             seconds: Self::SECONDS,
             plant: Plant::None,
             events: Vec::new(),
+            tenants: None,
             trace: None,
             history: None,
         }
@@ -73,6 +77,11 @@ impl Spec {
     /// A run of one or two regions with the operator events that the seed chooses.
     pub fn of_operators(seed: u64, regions: u64) -> Self {
         Self { regions, events: OperatorEvent::draw(seed, regions as usize), ..Self::new(seed) }
+    }
+
+    /// A run of the tenants workload.
+    pub fn of_tenants(seed: u64, scenario: TenantScenario) -> Self {
+        Self { tenants: Some(scenario), seconds: scenario.seconds(), ..Self::new(seed) }
     }
 
     /// The same run with a fault in the server.
@@ -142,11 +151,16 @@ fn in_its_world<T>(spec: &Spec, simulate: fn(&Spec, Arc<Trace>) -> Result<T>) ->
     tracing::subscriber::with_default(witness, || match spec.plant {
         #[cfg(debug_assertions)]
         Plant::Machine(mutant) => meridian_machine::with_mutant(mutant, || simulate(spec, trace)),
+        #[cfg(debug_assertions)]
+        Plant::Tenancy(fault) => meridian_access::planted::with_fault(fault, || simulate(spec, trace)),
         _ => simulate(spec, trace),
     })
 }
 
 fn simulate(spec: &Spec, trace: Arc<Trace>) -> Result<Raw> {
+    if spec.tenants.is_some() {
+        return tenants::simulate(spec, trace);
+    }
     let plan = Plan::of(spec.seed, spec.seconds * 1_000, spec.plant);
     if spec.events.is_empty() {
         return Run::new(Arc::new(plan), trace)?.finish();
@@ -170,9 +184,9 @@ fn simulate(spec: &Spec, trace: Arc<Trace>) -> Result<Raw> {
 }
 
 /// The history's lines, which go into the trace as well.
-struct TracedLines {
-    memory: Memory,
-    trace: Arc<Trace>,
+pub(crate) struct TracedLines {
+    pub(crate) memory: Memory,
+    pub(crate) trace: Arc<Trace>,
 }
 
 impl io::Write for TracedLines {
@@ -278,15 +292,18 @@ pub(crate) fn look_who_leads(machines: &[Arc<Machine>], elections: &mut BTreeSet
 }
 
 /// The machine at a place in the list of hosts.
-fn site(plan: &Plan, place: usize) -> Site {
+pub(crate) fn site(plan: &Plan, place: usize) -> Site {
     Site {
         cluster: HOSTS[..NODES].iter().map(|host| (*host).to_owned()).collect(),
         nth: place,
         region: None,
         disk_us: plan.disk_us[place],
+        disk_bytes_per_second: None,
         skew_ms: plan.skew_ms[place],
         seed: format!("{}/{place}", plan.seed),
         lies: plan.plant == Plant::LyingDisks,
+        renews_replicas: true,
+        auth: None,
     }
 }
 

@@ -90,6 +90,9 @@ pub fn run_apart(program: &Path, spec: &Spec) -> Result<Outcome> {
     command.args(["--json", "--seed", &spec.seed.to_string(), "--seconds", &spec.seconds.to_string()]);
     command.args(["--plant", &spec.plant.to_string(), "--regions", &spec.regions.to_string()]);
     command.args(spec.events.iter().flat_map(|event| ["--events", event.name()]));
+    if let Some(scenario) = spec.tenants {
+        command.args(["--tenants", &scenario.to_string()]);
+    }
     let file = |flag: &str, path: &Option<PathBuf>| {
         path.iter().flat_map(|path| [flag.into(), path.clone().into_os_string()]).collect::<Vec<_>>()
     };

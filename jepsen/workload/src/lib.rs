@@ -20,6 +20,7 @@ mod scan;
 mod scene;
 mod sdk_producer;
 mod tally;
+pub mod tenants;
 pub mod wait;
 mod wire_producer;
 

@@ -223,6 +223,8 @@ pub struct Writer {
     held: HeldWrites,
     ends: CompletionHandle,
     latency: Option<Duration>,
+    /// What each byte adds to `latency`.
+    byte_time: Duration,
     trailer: Arc<OnceLock<Arc<dyn Trailer>>>,
 }
 
@@ -240,7 +242,8 @@ impl Writer {
         };
         let trailer = Arc::clone(&handle.trailer);
         let ends = CompletionHandle::new(Completer { engine, progress, failed });
-        (Writer { jobs: outlet, held: HeldWrites::default(), ends, latency: None, trailer }, handle)
+        let (held, byte_time) = (HeldWrites::default(), Duration::ZERO);
+        (Writer { jobs: outlet, held, ends, latency: None, byte_time, trailer }, handle)
     }
 
     /// Adds a syncer that waits for the disk when the backlog is large. The writer and the syncer each need their own
@@ -253,6 +256,12 @@ impl Writer {
     /// Delays every write by `latency` on the runtime's clock, to simulate a disk.
     pub fn with_latency(mut self, latency: Duration) -> Self {
         self.latency = Some(latency);
+        self
+    }
+
+    /// Limits the throughput of the disk that [`Writer::with_latency`] simulates. The rate must not be zero.
+    pub fn with_throughput(mut self, bytes_per_second: u32) -> Self {
+        self.byte_time = Duration::from_secs(1) / bytes_per_second;
         self
     }
 
@@ -274,7 +283,8 @@ impl Writer {
         let mut result = Ok(());
         if !sets.is_empty() {
             if let Some(latency) = self.latency {
-                tokio::time::sleep(latency).await;
+                let bytes: usize = sets.iter().map(WriteSet::bytes).sum();
+                tokio::time::sleep(latency + self.byte_time * bytes as u32).await;
             }
             result = self.ends.engine().begin(&sets, sync);
             drop(sets);

@@ -24,8 +24,9 @@ proptest! {
 
 #[test]
 fn every_promise_is_exercised() {
-    // Subscriptions have histories of their own: `subscriptions_random.rs`.
-    let logs = || Promise::ALL.into_iter().filter(|promise| !promise.code().starts_with("SUB-"));
+    // Subscriptions and tenants have histories of their own: `subscriptions_random.rs` and `tenants.rs`.
+    let is_elsewhere = |promise: &Promise| ["SUB-", "TEN-"].iter().any(|id| promise.code().starts_with(id));
+    let logs = || Promise::ALL.into_iter().filter(|promise| !is_elsewhere(promise));
     let options = logs().fold(Options::default(), Options::demanding);
     let report = check(&History::of(crate::correct_log::history(11)), &options);
     println!("{report}");

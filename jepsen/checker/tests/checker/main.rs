@@ -15,3 +15,4 @@ mod scene;
 mod shared_acks;
 mod subscriptions_random;
 mod subscriptions_stories;
+mod tenants;

@@ -1,7 +1,8 @@
 //! A correct history passes; break it in one place, and the break is found under its right name.
 //!
 //! There are plants for every anomaly of LOG-1, LOG-2, LOG-3, LOG-4, LOG-5, LOG-6, LOG-7, LOG-8, LOG-9 and CTL-1.
-//! Those of subscriptions are planted in `subscriptions_random.rs` and `subscriptions_stories.rs`.
+//! Those of subscriptions are planted in `subscriptions_random.rs` and `subscriptions_stories.rs`, and those of
+//! tenants in `tenants.rs`.
 
 use std::{cell::RefCell, collections::BTreeMap, collections::BTreeSet};
 
@@ -21,7 +22,8 @@ fn judge(ops: Vec<Op>) -> Report {
 #[test]
 fn every_anomaly_has_a_plant() {
     let planted: BTreeSet<AnomalyKind> = PLANTS.iter().map(|(kind, ..)| *kind).collect();
-    let logs = AnomalyKind::ALL.iter().filter(|kind| !kind.promise().code().starts_with("SUB-"));
+    let is_elsewhere = |promise: Promise| ["SUB-", "TEN-"].iter().any(|id| promise.code().starts_with(id));
+    let logs = AnomalyKind::ALL.iter().filter(|kind| !is_elsewhere(kind.promise()));
     let missing: Vec<&str> = logs.filter(|kind| !planted.contains(kind)).map(|kind| kind.name()).collect();
     assert!(missing.is_empty(), "nobody plants {missing:?}");
 }

@@ -25,6 +25,9 @@ pub struct NodeConfig {
     pub cluster: ClusterSection,
     /// Where it listens.
     pub listen: ListenSection,
+    /// How it authenticates clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auth: Option<AuthSection>,
     /// Which region it is in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub geo: Option<GeoSection>,
@@ -90,6 +93,13 @@ pub struct ListenSection {
     pub geo: Option<String>,
     /// Nodes in namespaces have addresses of their own and no certificates.
     pub plaintext_beyond_loopback: bool,
+}
+
+/// `[auth]`
+#[derive(Debug, Clone, Serialize)]
+pub struct AuthSection {
+    /// The file with the cluster administrator's token.
+    pub bootstrap_token_file: PathBuf,
 }
 
 /// `[geo]`
@@ -209,6 +219,9 @@ impl NodeConfig {
             zone: m.zone(),
         };
         let level = std::env::var("MERIDIAN_JEPSEN_LOG").unwrap_or_else(|_| "info".into());
+        let auth = setup
+            .auth
+            .then(|| AuthSection { bootstrap_token_file: ready_file.with_file_name("bootstrap.token") });
         Self {
             node: NodeSection { id: member.id, zone: member.zone(), data, ready_file },
             cluster: ClusterSection {
@@ -222,6 +235,7 @@ impl NodeConfig {
                 geo: setup.region.is_some().then(|| member.at(GEO_PORT)),
                 plaintext_beyond_loopback: true,
             },
+            auth,
             geo: setup.region.clone().map(|region| GeoSection { region }),
             raft: RaftSection::of(setup),
             membership: MembershipSection { dead_after_ms: setup.dead_after_ms },

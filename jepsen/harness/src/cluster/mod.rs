@@ -16,8 +16,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use meridian_sdk::{Client, ClientConfig, ConnectError, Error};
+use meridian_sdk::{AuthToken, Client, ClientConfig, ConnectError, Error};
 use meridian_workload::Region;
+use meridian_workload::tenants::bootstrap_token;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::disk::Disk;
@@ -227,7 +228,11 @@ impl Region for Cluster {
         let addresses = self.ids().into_iter().map(|id| self.address(id));
         // A client that rolls what an earlier one rolled repeats its requests.
         let nth = self.clients.fetch_add(1, Ordering::Relaxed);
-        Client::new(ClientConfig::new(addresses).with_seed(seed ^ (nth << 32)))
+        let config = ClientConfig::new(addresses).with_seed(seed ^ (nth << 32));
+        match self.setup.auth {
+            true => Client::new_with_token(config, AuthToken::new(bootstrap_token())),
+            false => Client::new(config),
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use meridian_workload::tenants::bootstrap_token;
 use rustix::process::Signal;
 use serde::Deserialize;
 
@@ -70,6 +71,12 @@ impl Node {
             starts: 0,
         };
         node.write_config()?;
+        if let Some(auth) = &node.config.auth {
+            fs::write(&auth.bootstrap_token_file, bootstrap_token())?;
+        }
+        if let Some(fault) = setup.planted {
+            node.env.push(("MERIDIAN_PLANTED".into(), fault.into()));
+        }
         if setup.movable_clocks {
             node.set_clock("+0")?;
             let library = probe::faketime_library()?.to_string_lossy().into_owned();

@@ -38,6 +38,10 @@ pub struct Setup {
     pub program: Option<PathBuf>,
     /// The size of RocksDB's memtables where `memory` does not set it; none: the node's default.
     pub memtable_bytes: Option<u64>,
+    /// Whether the nodes have `[auth]`. [`Cluster::client`](super::Cluster::client) then presents the bootstrap token.
+    pub auth: bool,
+    /// The fault that is planted in the nodes, by its name in `MERIDIAN_PLANTED`. It needs a debug build.
+    pub planted: Option<&'static str>,
 }
 
 /// Bounds on what a node keeps in memory.
@@ -80,6 +84,8 @@ impl Default for Setup {
             region: None,
             program: None,
             memtable_bytes: None,
+            auth: false,
+            planted: None,
         }
     }
 }

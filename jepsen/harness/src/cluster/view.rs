@@ -9,7 +9,8 @@ use meridian_proto::admin::{GetClusterRequest, GetClusterResponse, GroupStatus};
 use meridian_proto::v1::metadata_service_client::MetadataServiceClient;
 use meridian_proto::v1::{GetLogResponse, LookupTopicRequest};
 use meridian_workload::Whose;
-use tonic::Status;
+use meridian_workload::tenants::bootstrap_token;
+use tonic::{Request, Status};
 
 use super::Cluster;
 use crate::wait;
@@ -24,7 +25,11 @@ impl Cluster {
     /// If the node does not answer within two seconds.
     pub async fn ask(&self, node: u64) -> Result<GetClusterResponse> {
         let mut admin = AdminServiceClient::new(self.channel(node)?);
-        let asked = admin.get_cluster(GetClusterRequest { groups: true, ..Default::default() });
+        let mut request = Request::new(GetClusterRequest { groups: true, ..Default::default() });
+        if self.setup.auth {
+            request.metadata_mut().insert("authorization", format!("Bearer {}", bootstrap_token()).parse()?);
+        }
+        let asked = admin.get_cluster(request);
         Ok(tokio::time::timeout(ASK_MAX, asked).await??.into_inner())
     }
 

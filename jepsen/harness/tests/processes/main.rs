@@ -20,5 +20,6 @@ mod residency;
 mod restored;
 mod retention;
 mod sweep;
+mod tenants;
 mod upgrade;
 mod waiting;

@@ -160,6 +160,39 @@ fn left() -> Vec<Kind> {
     ]
 }
 
+/// What tenants and their operator do.
+fn tenants() -> Vec<Kind> {
+    let (tenant, principal, done) = (|| "acme".to_owned(), || "acme/alice".to_owned(), Some(Done {}));
+    let (names, response) = (vec!["other".to_owned()], Some("denied".to_owned()));
+    let admitted = Some(Admitted { throttled: true });
+    vec![
+        SetQuota { tenant: tenant(), quota: Quota::PublishBytes { per_second: 9, nodes: 3 }, set: done }
+            .into(),
+        SetQuota { tenant: tenant(), quota: Quota::Weight(3), set: None }.into(),
+        Offer { tenant: tenant(), load: Load::Light, node: Some("n1".into()), ended: done }.into(),
+        Admit { tenant: tenant(), principal: principal(), bytes: 9, admitted }.into(),
+        Receive { principal: principal(), published_by: 3, received: done }.into(),
+        Revoke { principal: principal(), access: Access::Grant, revoked: done }.into(),
+        Canaries { tenant: tenant(), names: names.clone(), created: done }.into(),
+        Probe { tenant: tenant(), method: "GetTopic".into(), names, exists: true, response }.into(),
+    ]
+}
+
+#[test]
+fn tenant_operations_are_read_as_written() {
+    let op = |(id, kind)| Op {
+        id,
+        process: 0,
+        invoke_ns: 1,
+        complete_ns: Some(2),
+        outcome: Outcome::Ok,
+        why: None,
+        kind,
+    };
+    let ops: Vec<Op> = (0_u64..).zip(tenants()).map(op).collect();
+    assert_eq!(History::read(written(&ops).as_bytes()).unwrap().ops, ops);
+}
+
 #[test]
 fn a_settled_state_says_of_every_offset_whether_it_is_settled() {
     let Some(Kind::FinalState(FinalState { state: Some(state), .. })) = left().into_iter().nth(1) else {
@@ -172,7 +205,7 @@ fn a_settled_state_says_of_every_offset_whether_it_is_settled() {
 
 #[test]
 fn a_history_of_the_first_version_is_still_read() {
-    let text = written(&one_of_each()[..9]).replace("\"version\":2", "\"version\":1");
+    let text = written(&one_of_each()[..9]).replace("\"version\":3", "\"version\":1");
     let history = History::read(text.as_bytes()).unwrap();
     assert_eq!((history.header.version, history.ops.len()), (1, 9));
 }
@@ -222,8 +255,8 @@ fn damage_is_refused_and_names_its_line() {
     assert!(message(&lines[1..]).starts_with("line 1: a history begins"));
     assert!(message(&[lines[0], lines[0]]).starts_with("line 2: a history begins"));
     assert!(message(&[&lines[..], &[lines[1]]].concat()).starts_with("line 24: something follows"));
-    let later = lines[0].replace("\"version\":2", "\"version\":3");
-    assert!(message(&[&later]).contains("version 3 is not"));
+    let later = lines[0].replace("\"version\":3", "\"version\":4");
+    assert!(message(&[&later]).contains("version 4 is not"));
     assert!(message(&[]).starts_with("line 1: "));
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Parser;
 use meridian_scenario::Event;
-use meridian_sim::{Outcome, Plant, Spec, run, sweep};
+use meridian_sim::{Outcome, Plant, Spec, TenantScenario, run, sweep};
 
 /// Simulate a cluster from one seed or many, and check its history.
 #[derive(Debug, Parser)]
@@ -32,7 +32,10 @@ struct Args {
     /// Perform these operator events, in order.
     #[arg(long, value_delimiter = ',')]
     events: Vec<Event>,
-    /// Wall-clock limit of a seed, in seconds. Default: 120, or 600 with operator events.
+    /// Run the tenants workload in one region, with the scenario's own default for --seconds.
+    #[arg(long, conflicts_with_all = ["operators", "events"])]
+    tenants: Option<TenantScenario>,
+    /// Wall-clock limit of a seed, in seconds. Default: 120, or 600 with operator events or tenants.
     #[arg(long)]
     wall_seconds_max: Option<u64>,
     /// Write the trace as text.
@@ -69,8 +72,13 @@ fn start_watchdog(after: Duration) {
 
 fn main() -> Result<ExitCode> {
     let args = Args::parse();
+    anyhow::ensure!(args.tenants.is_none() || args.regions == 1, "--tenants runs in one region");
     let spec = |seed| {
-        let usual = if args.regions > 1 { Spec::of_regions(seed, args.regions) } else { Spec::new(seed) };
+        let usual = match args.tenants {
+            Some(scenario) => Spec::of_tenants(seed, scenario),
+            None if args.regions > 1 => Spec::of_regions(seed, args.regions),
+            None => Spec::new(seed),
+        };
         let events =
             if args.operators { Spec::of_operators(seed, args.regions).events } else { args.events.clone() };
         Spec { seconds: args.seconds.unwrap_or(usual.seconds), events, ..usual }.planting(args.plant)
@@ -87,7 +95,7 @@ fn main() -> Result<ExitCode> {
         history: args.history.clone(),
         ..spec(args.seed.unwrap_or_default())
     };
-    let usual_seconds_max = if spec.events.is_empty() { 120 } else { 600 };
+    let usual_seconds_max = if spec.events.is_empty() && spec.tenants.is_none() { 120 } else { 600 };
     start_watchdog(Duration::from_secs(args.wall_seconds_max.unwrap_or(usual_seconds_max)));
     let outcome = run(&spec)?;
     if args.json {

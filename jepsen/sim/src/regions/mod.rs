@@ -114,6 +114,7 @@ impl Seen {
             regions: spec.regions,
             plant: spec.plant,
             events: Vec::new(),
+            tenants: None,
             pass,
             reasons,
             anomalies,

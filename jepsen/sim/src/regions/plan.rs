@@ -127,9 +127,12 @@ impl Plan {
             nth: place % NODES,
             region: Some(self.region(region)),
             disk_us: self.disk_us[region],
+            disk_bytes_per_second: None,
             skew_ms: self.skew_ms[place],
             seed: format!("{}/{place}", self.seed),
             lies,
+            renews_replicas: true,
+            auth: None,
         }
     }
 }

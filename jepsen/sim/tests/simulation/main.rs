@@ -6,3 +6,4 @@ mod linked_regions;
 mod operators;
 mod planted;
 mod seeds;
+mod tenants;

@@ -210,6 +210,7 @@ const ALLOWED: &[Permission] = &[
     (
         "meridian-sim",
         &[
+            "meridian-access",
             "meridian-model",
             "meridian-proto",
             "meridian-api",
