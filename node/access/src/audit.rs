@@ -1,6 +1,7 @@
 //! Audit events, and the bounded queues in which they wait to be published.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use meridian_model::{NodeId, UnixMs};
@@ -110,6 +111,7 @@ pub struct AuditLog {
     /// By class.
     queues: [Mutex<Queue>; 3],
     queued: Notify,
+    publish_failures: AtomicU64,
 }
 
 impl AuditLog {
@@ -118,7 +120,7 @@ impl AuditLog {
             let bucket = Bucket::new(class.rate());
             Mutex::new(Queue { records: VecDeque::new(), bucket, counts: Counts::default(), unreported: 0 })
         });
-        Self { node, queues, queued: Notify::new() }
+        Self { node, queues, queued: Notify::new(), publish_failures: AtomicU64::new(0) }
     }
 
     /// Queues an event, or counts it as dropped. Never waits.
@@ -140,6 +142,16 @@ impl AuditLog {
     /// The number of events of `class` so far.
     pub fn counts(&self, class: Class) -> Counts {
         self.queues[class as usize].lock().counts
+    }
+
+    /// Counts a failed attempt to publish events.
+    pub fn count_publish_failure(&self) {
+        self.publish_failures.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The number of failed attempts to publish events so far.
+    pub fn publish_failures(&self) -> u64 {
+        self.publish_failures.load(Ordering::Relaxed)
     }
 
     /// Waits for events, and takes as many as fit in one batch, each as a JSON object. Cancel safe.

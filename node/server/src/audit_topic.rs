@@ -9,6 +9,8 @@ use meridian_cluster::control_plane::ControlPlane;
 use meridian_cluster::failures::of_control;
 use meridian_control::{ControlChange, ControlMachine};
 use meridian_model::TopicName;
+use meridian_model::access::Resource;
+use meridian_model::quota::{QuotaKey, QuotaKind};
 use meridian_model::topology::Retention;
 use meridian_proto::requests::topic_name;
 use meridian_proto::v1::publish_service_server::PublishService;
@@ -46,6 +48,7 @@ fn creations(machine: &ControlMachine, topic: &TopicName, members: usize) -> Vec
     let (tenant, namespace) = (topic.tenant(), topic.namespace());
     if !machine.tenants().any(|known| known.name == tenant) {
         changes.push(ControlChange::CreateTenant { name: tenant.into(), request_id: String::new() });
+        changes.extend(removal_of_defaults(machine, tenant));
     }
     if !machine.namespaces(tenant).any(|known| known.name == namespace) {
         let (tenant, name) = (tenant.into(), namespace.into());
@@ -63,6 +66,16 @@ fn creations(machine: &ControlMachine, topic: &TopicName, members: usize) -> Vec
     changes
 }
 
+/// The change that removes the default quotas from a tenant that is created for the audit topic. They are meant for
+/// users' tenants, and could stop the audit. `None` if there are no defaults.
+fn removal_of_defaults(machine: &ControlMachine, tenant: &str) -> Option<ControlChange> {
+    let has_default =
+        |kind: &QuotaKind| machine.quota(&QuotaKey { resource: Resource::CLUSTER, kind: *kind }).is_some();
+    let changes: Vec<_> = QuotaKind::ALL.into_iter().filter(has_default).map(|kind| (kind, None)).collect();
+    let resource = Resource::new(&[tenant]).ok()?;
+    (!changes.is_empty()).then(|| ControlChange::SetQuotas { resource, changes, request_id: String::new() })
+}
+
 impl AuditPublisher {
     /// Publishes forever. A batch is retried until it is stored; meanwhile the queues fill and then drop new events.
     pub(crate) async fn run(self) {
@@ -70,12 +83,17 @@ impl AuditPublisher {
             let events = self.gate.audit().take().await;
             let (mut pause, mut has_warned) = (RETRY_AFTER_MIN, false);
             while let Err(failure) = self.store(&events).await {
+                self.gate.audit().count_publish_failure();
+                // Failures are normal while a cluster forms or elects leaders, so only one that lasts is logged.
                 if pause == RETRY_AFTER_MAX && !has_warned {
                     tracing::warn!(topic = %self.topic, why = %failure.message, "cannot publish audit events");
                     has_warned = true;
                 }
                 tokio::time::sleep(pause).await;
                 pause = (2 * pause).min(RETRY_AFTER_MAX);
+            }
+            if has_warned {
+                tracing::info!(topic = %self.topic, "audit events are published again");
             }
         }
     }

@@ -12,7 +12,7 @@ struct ClassLabel {
     class: String,
 }
 
-/// Registers the counters of refused calls and dropped audit events.
+/// Registers the counters of refused calls, and of audit events that were dropped or could not be published.
 pub(super) fn register(metrics: &mut Metrics, gate: &Gate) {
     let (denied, dropped) =
         (Family::<ClassLabel, Counter>::default(), Family::<ClassLabel, Counter>::default());
@@ -27,4 +27,8 @@ pub(super) fn register(metrics: &mut Metrics, gate: &Gate) {
     metrics.register("meridian_calls_denied", help, denied);
     let help = "Audit events dropped because of their rate or a full queue";
     metrics.register("meridian_audit_events_dropped", help, dropped);
+    let failures: Counter = Counter::default();
+    failures.inc_by(gate.audit().publish_failures());
+    let help = "Failed attempts to create the audit topic or to publish to it";
+    metrics.register("meridian_audit_publish_failures", help, failures);
 }

@@ -5,7 +5,7 @@ use meridian_proto::v1::{self, ErrorReason};
 use serde_json::Value;
 
 use super::connection::Connection;
-use super::requests::{create_namespace, create_topic, publish, read};
+use super::requests::{create_namespace, create_topic, publish, read, set_quota};
 use super::secured::Secured;
 use crate::wait::until;
 
@@ -64,4 +64,14 @@ async fn audit_topic_records_changes_and_refusals_without_secrets() {
             assert!(!event.to_string().contains(&secret[4..20]), "{event}");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn default_quotas_do_not_stop_the_audit_topic() {
+    let cluster = Secured::start().await;
+    let root = &cluster.root;
+    // This is the first audited call, so the topic's tenant is created after the default exists.
+    root.run(set_quota("*", "topics", Some(0))).await;
+    let is_recorded = |event: &Value| event["method"] == "/meridian.admin.v1.QuotaService/SetQuotas";
+    until("the call is recorded", async || events(root).await?.iter().any(is_recorded).then_some(())).await;
 }
