@@ -90,6 +90,11 @@ impl GlobalArgs {
         from_file.or_else(|| self.auth_token.clone()).or_else(from_environment)
     }
 
+    /// Whether calls carry a token or a client certificate, and so may be subject to permissions.
+    pub(crate) fn has_credential(&self) -> bool {
+        self.tls_certificate.is_some() || self.token().is_some()
+    }
+
     /// Warns if the token would leave this machine without TLS.
     pub fn warn_if_token_is_exposed(&self, console: &mut Console) {
         if let Some(server) = self.exposes_token_to() {

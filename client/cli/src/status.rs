@@ -12,6 +12,8 @@ use crate::{Console, Failure, GlobalArgs, topic, units, upgrade};
 
 /// How long to wait for the topics and feature levels before printing the status without them.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
+/// How much of that time goes to finding out whether the caller may see the feature levels.
+const CALLER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Options of `status`.
 #[derive(Clone, Debug, Args)]
@@ -29,13 +31,18 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let cluster = client.admin().get_cluster(args.groups).await?;
     // Without a quorum the nodes are still worth showing.
-    let admin = client.admin();
+    let levels = async {
+        match is_restricted(client, global).await {
+            true => None,
+            // A node that predates feature levels rejects this call.
+            false => client.admin().upgrade_status().await.ok(),
+        }
+    };
     let (topics, levels) = tokio::join!(
         tokio::time::timeout(METADATA_TIMEOUT, topics(client)),
-        tokio::time::timeout(METADATA_TIMEOUT, admin.upgrade_status()),
+        tokio::time::timeout(METADATA_TIMEOUT, levels),
     );
-    // A node that predates feature levels rejects this call, and only cluster administrators may make it.
-    let levels = levels.ok().and_then(Result::ok);
+    let levels = levels.ok().flatten();
     let topics = match topics {
         Ok(Ok(topics)) => Some(topics),
         Ok(Err(error)) => {
@@ -58,6 +65,16 @@ pub(crate) async fn run(
         json["groups"] = cluster.groups.iter().map(group_json).collect();
     }
     Ok(console.result(global.output, &human, &json)?)
+}
+
+/// Whether the caller is known not to be a cluster administrator. Its request for the feature levels would be denied,
+/// and would write an audit event.
+async fn is_restricted(client: &Client, global: &GlobalArgs) -> bool {
+    if !global.has_credential() {
+        return false;
+    }
+    let caller = tokio::time::timeout(CALLER_TIMEOUT, client.admin().caller()).await;
+    matches!(caller, Ok(Ok(caller)) if !caller.cluster_administrator)
 }
 
 async fn topics(client: &Client) -> Result<Vec<TopicInfo>, Error> {

@@ -97,7 +97,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let mut source = Source::open(&args)?;
     if args.create {
-        ensure_topic(&args, client).await?;
+        ensure_topic(&args, client, global).await?;
     }
     let mut builder = client.producer(&args.topic).codec(args.codec.into()).regions(args.regions.clone());
     builder = builder.delivery_timeout(global.timeout.unwrap_or(DELIVERY_TIMEOUT));
@@ -132,14 +132,14 @@ pub(crate) async fn run(
     input
 }
 
-async fn ensure_topic(args: &PublishArgs, client: &Client) -> Result<(), Failure> {
+async fn ensure_topic(args: &PublishArgs, client: &Client, global: &GlobalArgs) -> Result<(), Failure> {
+    // A caller that may only publish would be denied the creation of a topic that exists, and that would be audited.
+    if global.has_credential() && client.lookup(&args.topic).await.is_ok() {
+        return Ok(());
+    }
     match client.admin().create_topic(NewTopic::new(&args.topic, args.partitions)).await {
         Ok(_) => Ok(()),
         Err(error) if error.refusal() == Some(Reason::AlreadyExists) => Ok(()),
-        // Someone who may only publish has no need to create a topic that exists.
-        Err(error) if matches!(error.refusal(), Some(Reason::PermissionDenied | Reason::QuotaExceeded)) => {
-            client.lookup(&args.topic).await.map(drop).map_err(|_| error.into())
-        }
         Err(error) => Err(error.into()),
     }
 }
