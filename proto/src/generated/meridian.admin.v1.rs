@@ -3398,7 +3398,7 @@ pub struct Link {
     /// The `host:port` addresses of the remote region's geo listeners.
     #[prost(string, repeated, tag = "2")]
     pub endpoints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// True if this region presents a token to the remote region.
+    /// True if the link stores a token to present. If not, a node may present one from its `geo.link_token_files`.
     #[prost(bool, tag = "3")]
     pub shows_token: bool,
     /// The number of tokens that this region accepts from the remote region.

@@ -52,7 +52,7 @@ pub struct AddArgs {
     /// Address of a geo listener in that region; repeatable
     #[arg(long, value_name = "HOST:PORT", required = true)]
     endpoint: Vec<String>,
-    /// File with the token to present; without it, the regions authenticate by certificate
+    /// File with the token to present; without it, nodes use geo.link_token_files or else their certificate
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// File with a token to accept; repeatable [default: the token of --token-file]
@@ -99,11 +99,15 @@ pub struct RotateArgs {
     #[arg(value_parser = region)]
     region: Region,
     /// File with a new token to accept, in addition to the newest one accepted so far
-    #[arg(long, value_name = "FILE", conflicts_with = "finish", required_unless_present_any = ["token_file", "finish"])]
+    #[arg(long, value_name = "FILE", conflicts_with = "finish")]
+    #[arg(required_unless_present_any = ["token_file", "clear_token", "finish"])]
     accept_token_file: Option<PathBuf>,
     /// File with the token to present from now on
     #[arg(long, value_name = "FILE", conflicts_with = "finish")]
     token_file: Option<PathBuf>,
+    /// Remove the stored token, so that nodes use geo.link_token_files or else their certificate
+    #[arg(long, conflicts_with_all = ["token_file", "finish"])]
+    clear_token: bool,
     /// Accept only the newest token
     #[arg(long)]
     finish: bool,
@@ -172,6 +176,8 @@ fn rotation(args: &RotateArgs) -> Result<LinkChange, Failure> {
         keep_newest: true,
     });
     let token = args.token_file.as_ref().map(token_of).transpose()?;
+    // An empty token removes the stored one.
+    let token = token.or_else(|| args.clear_token.then(|| LinkToken::new("")));
     Ok(LinkChange { token, accepted_tokens, ..LinkChange::default() })
 }
 
@@ -234,7 +240,8 @@ fn listed(Links { here, links }: &Links) -> (String, Value) {
 }
 
 fn tokens_text(link: &LinkInfo) -> String {
-    let presented = if link.shows_token { "presents a token" } else { "presents no token" };
+    // Without a stored token, each node presents the one in its `geo.link_token_files`, if it has one.
+    let presented = if link.shows_token { "presents a token" } else { "stores no token" };
     format!("{presented}, accepts {}", link.accepted_tokens)
 }
 

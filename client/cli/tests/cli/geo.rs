@@ -77,6 +77,17 @@ async fn token_is_rotated_in_three_steps_and_never_printed() {
 }
 
 #[tokio::test]
+async fn stored_token_is_cleared_and_stays_accepted() {
+    let cluster = FakeCluster::start(3).await;
+    let (_keep, path) = file("secret");
+    let add = ["geo", "link", "add", "us", "--endpoint", "us-1:7175", "--token-file", &path];
+    assert_eq!(run(&cluster, &add).await.code, 0);
+    let cleared = run(&cluster, &["geo", "link", "rotate-token", "us", "--clear-token"]).await;
+    assert!(cleared.out.contains("stores no token, accepts 1"), "{}{}", cleared.out, cleared.err);
+    assert_eq!(secrets(&cluster), (String::new(), vec!["secret".into()]));
+}
+
+#[tokio::test]
 async fn unusable_token_file_is_named_in_the_error() {
     let cluster = FakeCluster::start(3).await;
     let (_keep, empty) = file(" \n");

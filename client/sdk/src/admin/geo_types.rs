@@ -75,7 +75,7 @@ impl NewLink {
 pub struct LinkChange {
     /// The `host:port` of the remote region's geo listeners.
     pub endpoints: Option<Vec<String>>,
-    /// The token presented to the remote region.
+    /// The token presented to the remote region. An empty one removes the stored token.
     pub token: Option<LinkToken>,
     /// The tokens accepted from the remote region.
     pub accepted_tokens: Option<AcceptedTokens>,
@@ -103,7 +103,7 @@ pub struct LinkInfo {
     pub region: Region,
     /// The `host:port` of the remote region's geo listeners.
     pub endpoints: Vec<String>,
-    /// Whether a token is presented to the remote region.
+    /// Whether the link stores a token to present. If not, a node may present one from its `geo.link_token_files`.
     pub shows_token: bool,
     /// The number of accepted tokens.
     pub accepted_tokens: u32,
