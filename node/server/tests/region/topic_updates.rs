@@ -35,3 +35,21 @@ async fn delivery_update_keeps_a_concurrent_retention_update() {
         assert_eq!((topic.retention, topic.delivery), (retention, delivery), "round {round}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn creation_with_a_delivery_policy_keeps_a_retention_update_between_its_steps() {
+    let region = Region::start().await;
+    let mut admin = AdminServiceClient::new(channel(&region.address(region.control_leader().await)));
+    // Without a delivery policy, the request takes only the first step.
+    let create =
+        pb::CreateTopicRequest { topic: TOPIC.into(), request_id: "once".into(), ..Default::default() };
+    bounded(admin.create_topic(create.clone())).await.expect("the topic is created");
+    let retention = Some(pb::Retention { age_ms: Some(DAY_MS), bytes: None });
+    let update = pb::UpdateTopicRequest { topic: TOPIC.into(), retention, ..Default::default() };
+    bounded(admin.update_topic(update)).await.expect("the retention is updated");
+
+    let delivery = Some(pb::TopicDelivery { ttl_ms: Some(DAY_MS), delay_ms_max: None });
+    let created = bounded(admin.create_topic(pb::CreateTopicRequest { delivery, ..create })).await;
+    let topic = created.expect("the second step is taken").topic.expect("a topic");
+    assert_eq!((topic.retention, topic.delivery), (retention, delivery));
+}

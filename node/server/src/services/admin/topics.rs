@@ -94,10 +94,7 @@ impl Admin {
                 "" => String::new(),
                 id => format!("{id}{SECOND_STEP}"),
             };
-            let (name, expected_version) = (name.clone(), None);
-            let change =
-                ControlChange::ConfigureTopic { name, retention, delivery, expected_version, request_id };
-            changed = self.change(change).await?;
+            changed = self.update_delivery(&name, delivery, None, &request_id).await?;
         }
         let pending_partitions = self.await_leaders(&name).await;
         let topic = self.changed_topic(&name)?;
