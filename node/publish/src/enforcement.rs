@@ -99,7 +99,10 @@ impl Limiter {
         let (limiter, producer) = (Arc::clone(self), batch.header().producer);
         let cost = Cost { bytes: batch.bytes().len() as u64, messages: u64::from(batch.header().count) };
         Box::pin(async move {
-            let slot = limiter.meter.producer(producer).await?;
+            let slot = limiter.meter.producer(producer).await;
+            // A refusal releases the previous slot too, or a producer that has taken a new id would wait for itself.
+            *limiter.producer.lock() = None;
+            let slot = slot?;
             *limiter.producer.lock() = slot;
             let throttle = limiter.meter.try_charge(Direction::Publish, cost).err();
             let must_wait = throttle.is_some();

@@ -45,6 +45,7 @@ impl Limits {
         for (key, quota) in machine.quotas() {
             let mut limit = Limit::new(quota.limit, nodes);
             (limit.scope, limit.region) = (quota.scope, machine.enforced_share(key));
+            limit.fallback /= f64::from(machine.fixed_share_divisor(key));
             if limit_per_node {
                 limit.fallback = 1.0;
             }
