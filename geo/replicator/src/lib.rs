@@ -53,7 +53,7 @@ pub use shares::SharePeer;
 use shares::{GlobalLimits, RegionShareService};
 use transport::GrpcTransport;
 use tunnel::Tunnels;
-pub use wire::{covered, covered_from};
+pub use wire::{covered, covered_from, normalized_lease, normalized_reports};
 
 /// The dependencies of the replicator.
 pub struct ReplicatorParts {

@@ -16,6 +16,7 @@ mod measurement;
 mod meter;
 mod protocol;
 mod quotas;
+mod replay;
 mod reporter;
 mod status;
 #[cfg(test)]
@@ -26,4 +27,5 @@ pub use cluster::QuotaPeer;
 pub use ledger::Counters;
 pub use meter::{Cost, Direction, Meter, Slot, Throttle};
 pub use quotas::Quotas;
+pub use replay::Replay;
 pub use status::Reading;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::cluster::Cluster;
 use crate::measurement::Sizes;
-use crate::protocol::{Grants, Holder, PartitionSize, REPORT_EVERY, Report, Request, Response};
+use crate::protocol::{Grants, Holder, LEASE, PartitionSize, REPORT_EVERY, Report, Request, Response};
 use crate::quotas::Quotas;
 
 /// The pause after a report is three times its duration, within these bounds, however urgent the next one is.
@@ -69,7 +69,7 @@ impl Reporter {
             self.sent_sizes.clear();
         }
         quotas.apply(&grants.grants, sent, now);
-        sent + grants.next_report
+        sent + grants.next_report.min(LEASE)
     }
 }
 

@@ -25,6 +25,7 @@ pub(super) use history::{claim, claim_from};
 pub(super) use messages::{heard, heard_from, hello, hello_from, said, said_from};
 pub(super) use peer::{answer, answer_from, brought, open, opened, request_from};
 pub(super) use shares::{lease, lease_from, report, reports_from};
+pub use shares::{normalized_lease, normalized_reports};
 
 fn head_from(bytes: &Bytes) -> Option<Head> {
     bytes[..].try_into().ok().map(Head)

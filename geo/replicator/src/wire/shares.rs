@@ -51,6 +51,16 @@ pub(crate) fn lease_from(sent: &pb::ShareLease) -> Option<Lease> {
     Some(Lease { key, epoch, serial: sent.serial, share: share_from(sent.share)? })
 }
 
+/// Parses reports and encodes them again, for the fuzz target. `None` if they are rejected.
+pub fn normalized_reports(sent: &[pb::ShareReport]) -> Option<Vec<pb::ShareReport>> {
+    Some(reports_from(sent)?.iter().map(report).collect())
+}
+
+/// Like [`normalized_reports`], for a lease.
+pub fn normalized_lease(sent: &pb::ShareLease) -> Option<pb::ShareLease> {
+    lease_from(sent).as_ref().map(lease)
+}
+
 #[cfg(test)]
 mod tests {
     use meridian_model::quota::QuotaKind;

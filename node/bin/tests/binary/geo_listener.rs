@@ -5,7 +5,11 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use meridian_proto::geo::geo_service_client::GeoServiceClient;
-use meridian_proto::geo::{Hello, LinkRequest, LinkResponse, Probe, link_request, link_response};
+use meridian_proto::geo::share_service_client::ShareServiceClient;
+use meridian_proto::geo::{
+    Hello, LeaseSharesRequest, LinkRequest, LinkResponse, Probe, link_request, link_response,
+};
+use meridian_proto::v1::{ErrorReason, Failure};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -161,4 +165,38 @@ async fn unfinished_unauthenticated_calls_use_little_memory() {
     let status = Caller::connect(&region.geo).await.call(GET_HEADS, "identity", prefix.clone()).await;
     assert_eq!(status.expect("an answer").code(), Code::Unauthenticated);
     link.assert_open().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn share_leases_need_the_link_token_feature_level_2_and_a_route() {
+    let region = Region::start(NO_DEADLINE);
+    let _link = region.welcomed().await;
+    let endpoint = Channel::from_shared(format!("http://{}", region.geo)).expect("an address");
+    let mut client = ShareServiceClient::new(endpoint.connect().await.expect("it listens"));
+    let request = |from: &str, token: &str, feature_level: u32, reporting: &str| LeaseSharesRequest {
+        hello: Some(Hello {
+            version: 1,
+            from_region: from.into(),
+            to_region: "eu".into(),
+            cluster_id: vec![7; 16].into(),
+            token: token.into(),
+            feature_level,
+        }),
+        region: reporting.into(),
+        home: "eu".into(),
+        reports: Vec::new(),
+    };
+    for (from, token, reporting) in
+        [("us", "", "us"), ("us", "wrong", "us"), ("ap", TOKEN, "ap"), ("us", TOKEN, "ap")]
+    {
+        let status = client.lease_shares(request(from, token, 2, reporting)).await.expect_err("denied");
+        assert_eq!(
+            status.code(),
+            Code::PermissionDenied,
+            "{from} with {token:?} for {reporting}: {status:?}"
+        );
+    }
+    let status = client.lease_shares(request("us", TOKEN, 1, "us")).await.expect_err("refused");
+    assert_eq!(Failure::from_status(&status).reason(), ErrorReason::Conflict, "{status:?}");
+    client.lease_shares(request("us", TOKEN, 2, "us")).await.expect("accepted");
 }

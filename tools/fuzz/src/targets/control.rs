@@ -188,7 +188,20 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         disk.write(&apply(&mut machine, entry.as_ref()));
         if done % 4 == 0 {
             seeds.push(Replay::write(&disk, &history[done..]));
+            seeds.extend(share_seeds(&machine, disk.clone()));
         }
     }
     seeds
+}
+
+/// If a global limit is divided, a checkpoint before its shares are stored and one after. The command must name the
+/// present term and revision to take effect.
+fn share_seeds(machine: &ControlMachine, mut disk: Disk) -> Vec<Vec<u8>> {
+    let Some(state) = machine.divided_limits().next() else { return Vec::new() };
+    let change = access::lend(state.key, state.term, state.revision);
+    let entries = [Some(Command::from(ControlCommand { stamp: UnixMs(5), change }).encode())];
+    let before = Replay::write(&disk, &entries);
+    let mut machine = ControlMachine::restore(disk.rows()).expect("a machine's own rows");
+    disk.write(&apply(&mut machine, entries[0].as_ref()));
+    vec![before, Replay::write(&disk, &entries)]
 }

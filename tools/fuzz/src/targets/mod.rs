@@ -13,6 +13,7 @@ mod keys;
 mod membership;
 mod partition;
 mod peer;
+mod quota;
 mod request;
 mod token;
 
@@ -53,6 +54,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "geo", inputs: 150_000, seeds: geo::seeds, check: geo::check },
     Target { name: "config", inputs: 400_000, seeds: config::seeds, check: config::check },
     Target { name: "token", inputs: 50_000, seeds: token::seeds, check: token::check },
+    Target { name: "quota", inputs: 20_000, seeds: quota::seeds, check: quota::check },
 ];
 
 /// The target of this name.

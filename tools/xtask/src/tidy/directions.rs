@@ -246,6 +246,8 @@ const ALLOWED: &[Permission] = &[
             "meridian-raft",
             "meridian-config",
             "meridian-identity",
+            "meridian-quota",
+            "meridian-geo-replicator",
         ],
     ),
     ("xtask", &[]),

@@ -4,7 +4,7 @@ use meridian_machine::{Effect, Table};
 use meridian_model::UnixMs;
 use meridian_model::access::{Action, ApiToken};
 use meridian_model::home::{HomeVersion, TenantAccess, TenantTold};
-use meridian_model::quota::{Quota, QuotaKind, QuotaScope, QuotaSource};
+use meridian_model::quota::{Quota, QuotaKind, QuotaScope, QuotaSource, Share};
 
 use super::super::decode_entry;
 use super::super::golden::{bytes, hex};
@@ -12,7 +12,7 @@ use super::super::linking::region;
 use super::{cluster, create_token, digest, grant, key, principal, resource, revoke_token};
 use crate::home::CopiedAccess;
 use crate::row::Stored;
-use crate::{ControlChange, ControlCommand};
+use crate::{ControlChange, ControlCommand, HomeTerm, Loan, RegionShare};
 
 /// One of each kind, in order of the kind.
 fn changes() -> [ControlChange; 6] {
@@ -118,4 +118,28 @@ fn access_rows_are_written_as_in_version_1() {
         [Table::Token, Table::Grant, Table::Quota, row.table].map(|table| table as u8),
         [62, 63, 64, 65]
     );
+}
+
+#[test]
+fn region_shares_are_written_and_read_as_in_version_1() {
+    const STATE: &str = "010461636d65000202657507e0a71200c0843d01027573e0dc2a03";
+    let state = RegionShare {
+        key: key("acme", QuotaKind::PublishBytes),
+        term: HomeTerm { epoch: 2, home: region("eu") },
+        revision: 7,
+        held: Share(300_000),
+        serial: 0,
+        capacity: Share::WHOLE,
+        loans: [(region("us"), Loan { share: Share(700_000), serial: 3 })].into(),
+    };
+    let Effect::Put(row) = state.put() else { panic!("a put") };
+    assert_eq!(row.table as u8, 70);
+    assert_eq!(hex(&row.key), "000461636d65000d7075626c6973682d6279746573");
+    assert_eq!(hex(&row.value), format!("01{STATE}"));
+
+    let change = ControlChange::StoreShares { shares: vec![state] };
+    let (command, golden) =
+        (ControlCommand { stamp: UnixMs(1_000), change }, format!("01012ee8072e01{STATE}"));
+    assert_eq!(hex(&command.encode()), golden);
+    assert_eq!(decode_entry(bytes(&golden)), Ok(command));
 }
