@@ -85,7 +85,9 @@ impl QuotaKind {
 
     /// The valid limits. A rate of zero would make requests wait forever.
     pub fn range(self) -> std::ops::RangeInclusive<u64> {
-        use QuotaKind::{Backlog, Connections, Partitions, Producers, Storage, Subscriptions, Topics, Weight};
+        use QuotaKind::{
+            Backlog, Connections, Partitions, Producers, Storage, Subscriptions, Topics, Weight,
+        };
         match self {
             QuotaKind::PublishBytes | QuotaKind::DeliverBytes => 1..=1 << 40,
             QuotaKind::PublishMessages | QuotaKind::DeliverMessages => 1..=1_000_000_000,

@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn principal_round_trips_through_text() {
-        for text in ["token:acme/alice", "token:root", "jwt:auth0|7:a/b@example.com", "cert:billing.example"] {
+        for text in ["token:acme/alice", "token:root", "jwt:auth0|7:a/b@example.com", "cert:billing.example"]
+        {
             assert_eq!(text.parse::<Principal>().expect(text).to_string(), text);
         }
         assert_eq!("acme/alice".parse::<Principal>().expect("valid").tenant(), Some("acme"));

@@ -14,9 +14,9 @@ mod tests {
     use super::*;
 
     /// Lets `accounts` accounts take single units in turn until none may, and returns what each holds.
-    fn greedy(accounts: usize, mut free: usize) -> Vec<usize> {
-        let mut holdings = vec![0; accounts];
-        for _ in 0..free {
+    fn greedy(accounts: usize, budget: usize) -> Vec<usize> {
+        let (mut holdings, mut free) = (vec![0; accounts], budget);
+        for _ in 0..budget {
             for held in &mut holdings {
                 if may_take(*held, 1, free) {
                     (*held, free) = (*held + 1, free - 1);

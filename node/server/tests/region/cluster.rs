@@ -207,10 +207,7 @@ impl Region {
             },
             tls: None,
             auth: None,
-            geo: self
-                .settings
-                .geo
-                .map(|name| GeoConfig::new(name.to_owned().try_into().expect("a name"))),
+            geo: self.settings.geo.map(|name| GeoConfig::new(name.to_owned().try_into().expect("a name"))),
             raft: RaftConfig {
                 heartbeat_ms: 100,
                 election_ms_min,

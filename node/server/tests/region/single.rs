@@ -84,6 +84,7 @@ impl Single {
     }
 
     /// The same, with an `[auth]` section.
+    #[allow(dead_code, reason = "the example that writes golden directories includes this file")]
     pub(crate) async fn start_with_auth(data: &Path, host: &str, auth: AuthConfig) -> Self {
         Self::launch(data, Config { auth: Some(auth), ..config(data, host) }, |_| {}).await
     }
