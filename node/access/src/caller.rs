@@ -28,8 +28,12 @@ impl Caller {
 
     /// The holder of the bootstrap token, a cluster administrator without a grant.
     pub(crate) fn bootstrap() -> Caller {
-        let principal = Principal::Token { tenant: None, name: "bootstrap".into() };
-        Caller { principal: Some(Arc::new(principal)), restricted: false }
+        Caller { principal: Some(Arc::new(Self::bootstrap_principal())), restricted: false }
+    }
+
+    /// The principal of the bootstrap token, `token:bootstrap`.
+    pub fn bootstrap_principal() -> Principal {
+        Principal::Token { tenant: None, name: "bootstrap".into() }
     }
 
     /// The authenticated principal. `None` without `[auth]`.

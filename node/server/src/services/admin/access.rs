@@ -35,6 +35,7 @@ enum Revocation {
 impl AccessAdmin {
     async fn create(&self, request: pb::CreateTokenRequest) -> Result<pb::CreateTokenResponse, Failure> {
         let principal: Principal = request.principal.parse()?;
+        check_not_bootstrap(&principal)?;
         let secret = new_secret()?;
         let (digest, lifetime_ms) = (TokenDigest::of(&secret), request.lifetime_ms);
         let change = ControlChange::CreateToken { principal: principal.clone(), digest, lifetime_ms };
@@ -168,6 +169,17 @@ fn parse_id(id: &str) -> Result<[u8; 8], Failure> {
     })
 }
 
+/// Refuses the bootstrap token's principal, so that its name in an audit event always means that token.
+fn check_not_bootstrap(principal: &Principal) -> Result<(), Failure> {
+    if *principal != Caller::bootstrap_principal() {
+        return Ok(());
+    }
+    let why = format!(
+        "{principal} is reserved for the bootstrap token, which needs no grants; choose another name"
+    );
+    Err(Failure::invalid("principal", why))
+}
+
 fn new_secret() -> Result<String, Failure> {
     let mut random = [0; 32];
     SysRng.try_fill_bytes(&mut random).map_err(|error| {
@@ -240,6 +252,7 @@ impl AccessService for AccessAdmin {
     ) -> Result<Response<pb::AddGrantResponse>, Status> {
         let pb::AddGrantRequest { grant, request_id } = request.into_inner();
         let grant = parse_grant(grant)?;
+        check_not_bootstrap(&grant.principal)?;
         let changed = self.admin.change(ControlChange::AddGrant { grant, request_id }).await?;
         Ok(Response::new(pb::AddGrantResponse { control_index: changed.index }))
     }

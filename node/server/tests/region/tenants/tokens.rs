@@ -141,3 +141,18 @@ async fn invalid_token_or_grant_changes_nothing_and_no_secret_is_shown() {
         assert!(!text.contains(&app.secret[4..20]), "{text}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bootstrap_principal_gets_no_token_and_no_grant() {
+    let cluster = Secured::start().await;
+    let (root, invalid) = (&cluster.root, ErrorReason::InvalidArgument);
+    for principal in ["bootstrap", "token:bootstrap"] {
+        let token = root.refused(invalid, create_token(principal)).await;
+        assert!(token.message.contains("token:bootstrap is reserved"), "{token:?}");
+        let grant = root.refused(invalid, add_grant(principal, Action::Administer, "*")).await;
+        assert_eq!(grant.message, token.message);
+    }
+    root.tenant("acme", &[]).await;
+    root.token("acme/bootstrap", &[(Action::Produce, "acme")]).await;
+    assert_eq!(grants(root).await, ["token:acme/bootstrap acme"]);
+}
