@@ -1,10 +1,12 @@
 //! Audit events, and the bounded queues in which they wait to be published.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use meridian_model::{NodeId, UnixMs};
+use meridian_net::request_limits::{Account, Accounts};
 use meridian_proto::failure::short_name;
 use meridian_proto::v1::Failure;
 use parking_lot::Mutex;
@@ -17,6 +19,13 @@ use crate::pacing::{Bucket, Rate};
 const QUEUE_MAX: usize = 2_048;
 /// Maximum events of one class that are taken at once.
 const TAKE_MAX: usize = 64;
+/// The rate of one account's share of the administrative class.
+const SHARE_RATE: Rate = Rate { per_second: 10, burst: 100 };
+/// Maximum queued events within one account's share.
+const SHARE_QUEUED_MAX: usize = 128;
+/// The rate of all events beyond their accounts' shares: half of the class. It covers all admin calls of one account,
+/// so that a flood of its own does not hide one of them.
+const EXCESS_RATE: Rate = Rate { per_second: 100, burst: 500 };
 
 /// The class of an event. Each has its own rate and queue, so that a flood of one does not displace another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +53,6 @@ impl Class {
 
     fn rate(self) -> Rate {
         match self {
-            // Above the rate of one account's admin calls, so that one account cannot hide the calls of another.
             Class::Administrative => Rate { per_second: 200, burst: 1_000 },
             Class::Denied | Class::Unauthenticated => Rate { per_second: 20, burst: 200 },
         }
@@ -86,6 +94,18 @@ struct Record {
     event: Event,
     /// The events of this class that were dropped since the previous one.
     dropped: u64,
+    /// Counts the record against its account's share, and keeps the share in its table.
+    #[serde(skip)]
+    _share: Option<Arc<Share>>,
+}
+
+/// One account's share of the administrative class.
+struct Share(Mutex<Bucket>);
+
+impl Default for Share {
+    fn default() -> Self {
+        Self(Mutex::new(Bucket::new(SHARE_RATE)))
+    }
 }
 
 /// The number of events of one class since the node started.
@@ -93,7 +113,7 @@ struct Record {
 pub struct Counts {
     /// All events, including the dropped ones.
     pub recorded: u64,
-    /// The events that exceeded the rate or found the queue full.
+    /// The events that exceeded a rate or found no room in the queue.
     pub dropped: u64,
 }
 
@@ -110,6 +130,9 @@ pub struct AuditLog {
     node: NodeId,
     /// By class.
     queues: [Mutex<Queue>; 3],
+    shares: Accounts<Share>,
+    /// Limits the events beyond their accounts' shares.
+    excess: Mutex<Bucket>,
     queued: Notify,
     publish_failures: AtomicU64,
 }
@@ -120,21 +143,56 @@ impl AuditLog {
             let bucket = Bucket::new(class.rate());
             Mutex::new(Queue { records: VecDeque::new(), bucket, counts: Counts::default(), unreported: 0 })
         });
-        Self { node, queues, queued: Notify::new(), publish_failures: AtomicU64::new(0) }
+        Self {
+            node,
+            queues,
+            shares: Accounts::default(),
+            excess: Mutex::new(Bucket::new(EXCESS_RATE)),
+            queued: Notify::new(),
+            publish_failures: AtomicU64::new(0),
+        }
     }
 
     /// Queues an event, or counts it as dropped. Never waits.
     pub(crate) fn record(&self, class: Class, now: UnixMs, event: Event) {
+        self.push(class, None, now, event);
+    }
+
+    /// Like [`Self::record`], for an administrative call. A cluster administrator has no account, and may use the whole
+    /// class.
+    pub(crate) fn record_administrative(&self, account: Option<&Account>, now: UnixMs, event: Event) {
+        self.push(Class::Administrative, account.map(|account| self.shares.get(account)), now, event);
+    }
+
+    /// Charges an event to its account's share, or else to the half of the class that is open to any account. Returns
+    /// false if neither has room. `queued` is the length of the class's queue.
+    fn charge(&self, share: &Arc<Share>, queued: usize) -> bool {
+        // The table holds one reference, and this event and each queued one another.
+        let has_room = Arc::strong_count(share) - 1 <= SHARE_QUEUED_MAX;
+        (has_room && share.0.lock().take().is_ok())
+            || (queued < QUEUE_MAX / 2 && self.excess.lock().take().is_ok())
+    }
+
+    fn push(&self, class: Class, share: Option<Arc<Share>>, now: UnixMs, event: Event) {
         let mut queue = self.queues[class as usize].lock();
         queue.counts.recorded += 1;
-        if queue.records.len() >= QUEUE_MAX || queue.bucket.take().is_err() {
+        let queued = queue.records.len();
+        let has_room = queued < QUEUE_MAX && share.as_ref().is_none_or(|share| self.charge(share, queued));
+        if !has_room || queue.bucket.take().is_err() {
             queue.counts.dropped += 1;
             queue.unreported += 1;
             return;
         }
         let dropped = std::mem::take(&mut queue.unreported);
-        let record =
-            Record { version: 1, time_ms: now.0, node: self.node.0, class: class.name(), event, dropped };
+        let record = Record {
+            version: 1,
+            time_ms: now.0,
+            node: self.node.0,
+            class: class.name(),
+            event,
+            dropped,
+            _share: share,
+        };
         queue.records.push_back(record);
         self.queued.notify_one();
     }
@@ -232,5 +290,36 @@ mod tests {
         }
         assert_eq!(log.counts(Class::Administrative).dropped, 5);
         assert_eq!(drain(&log).len(), QUEUE_MAX);
+    }
+
+    /// Records an administrative call of `account`, and returns whether its event was kept.
+    fn is_kept(log: &AuditLog, account: &str) -> bool {
+        let before = log.counts(Class::Administrative).dropped;
+        log.record_administrative(Some(&Account(account.into())), UnixMs(0), Event::default());
+        log.counts(Class::Administrative).dropped == before
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_accounts_leave_room_in_the_rate_for_another() {
+        let log = AuditLog::new(NodeId(1));
+        for _ in 0..30 {
+            for account in ["a", "b", "c"].repeat(100) {
+                is_kept(&log, account);
+            }
+            assert!((0..10).all(|_| is_kept(&log, "quiet")));
+            drain(&log);
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+        assert!(log.counts(Class::Administrative).dropped > 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_account_loses_no_event_until_it_has_filled_half_of_the_queue() {
+        let log = AuditLog::new(NodeId(1));
+        for number in 0..2 * QUEUE_MAX {
+            assert_eq!(is_kept(&log, "busy"), number < QUEUE_MAX / 2, "event {number}");
+            tokio::time::advance(Duration::from_millis(10)).await;
+        }
+        assert!(is_kept(&log, "quiet"));
     }
 }

@@ -226,8 +226,9 @@ impl Gate {
         self.pacers.get(account).turn().await
     }
 
-    pub(crate) fn record(&self, class: Class, event: Event) {
-        self.audit.record(class, self.control.clocks().now(), event);
+    /// Audits an admitted call that changes the cluster's metadata.
+    pub(crate) fn record_administrative(&self, account: Option<&Account>, event: Event) {
+        self.audit.record_administrative(account, self.control.clocks().now(), event);
     }
 
     /// Audits a failure if it is the caller's and not this node's.
@@ -237,7 +238,7 @@ impl Gate {
             ErrorReason::Unauthenticated => Class::Unauthenticated,
             _ => return,
         };
-        self.record(class, Event::refused(method, failure));
+        self.audit.record(class, self.control.clocks().now(), Event::refused(method, failure));
     }
 
     /// Confirms the control state forever.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::{Request, Response};
+use meridian_net::request_limits::Account;
 use meridian_proto::failure::short_name;
 use meridian_proto::v1::{ErrorReason, Failure};
 use tonic::body::Body;
@@ -13,7 +14,7 @@ use super::first_message::{self, FirstMessage};
 use super::methods::{Kind, Method};
 use super::operation::Operation;
 use super::{Authenticated, Outcome};
-use crate::audit::{Class, Event};
+use crate::audit::Event;
 use crate::pacing::Turn;
 use crate::{Gate, Need, OpenCall};
 
@@ -28,12 +29,13 @@ pub(super) struct Call {
 /// Records an administrative call when it is dropped, so that a caller cannot evade the audit by cancelling.
 struct Audited {
     gate: Arc<Gate>,
+    account: Option<Account>,
     event: Event,
 }
 
 impl Drop for Audited {
     fn drop(&mut self) {
-        self.gate.record(Class::Administrative, std::mem::take(&mut self.event));
+        self.gate.record_administrative(self.account.as_ref(), std::mem::take(&mut self.event));
     }
 }
 
@@ -78,7 +80,7 @@ pub(super) async fn admit(gate: Arc<Gate>, request: Request<Body>) -> Result<(Ca
             outcome: short_name(ErrorReason::Indeterminate),
             details,
         };
-        Audited { gate: Arc::clone(&gate), event }
+        Audited { gate: Arc::clone(&gate), account: admitted.account.clone(), event }
     });
     parts.extensions.insert(admitted.caller);
     let body = Body::new(RequestBody::new(read, body, Arc::clone(&open)));
