@@ -52,6 +52,8 @@ pub struct Gate {
     /// The admitted calls. Those that are over are removed at the next check.
     open: Mutex<Vec<Weak<OpenCall>>>,
     pacers: Accounts<Pacer>,
+    /// Apart from `pacers`, so that an account's admin calls do not delay a producer that must reopen.
+    producer_pacers: Accounts<Pacer>,
     audit: AuditLog,
 }
 
@@ -106,6 +108,7 @@ impl Gate {
             confirmations: Confirmations::new(),
             open: Mutex::default(),
             pacers: Accounts::default(),
+            producer_pacers: Accounts::default(),
             audit: AuditLog::new(own),
         }
     }
@@ -224,6 +227,12 @@ impl Gate {
     /// Waits until `account` may begin another admin call. Cancel safe.
     pub(crate) async fn turn(&self, account: &Account) -> Turn {
         self.pacers.get(account).turn().await
+    }
+
+    /// Waits until `account` may open another named producer. Only the rate is limited, so that calls which wait for an
+    /// unavailable partition do not hold up other topics. Cancel safe.
+    pub(crate) async fn pace_named_producer(&self, account: &Account) {
+        self.producer_pacers.get(account).turn().await;
     }
 
     /// Audits an admitted call that changes the cluster's metadata.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// Maximum concurrent admin calls of one account on one node.
 const ADMIN_CALLS_MAX: usize = 16;
-/// The rate of one account's admin calls on one node.
+/// The rate of one account's admin calls on one node, and separately of its calls that open a named producer.
 const ADMIN_RATE: Rate = Rate { per_second: 100, burst: 100 };
 
 /// A sustained rate, and how many events may come at once.

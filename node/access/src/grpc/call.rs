@@ -52,8 +52,9 @@ pub(super) async fn admit(gate: Arc<Gate>, request: Request<Body>) -> Result<(Ca
             (Some(read), inspect(message).map_err(|error| Status::internal(error.to_string()))?)
         }
     };
+    let opens_named_producer = inspected.as_ref().is_ok_and(|operation| operation.opens_named_producer);
     let (admitted, details) = match inspected {
-        Ok(Operation { needs, details }) => {
+        Ok(Operation { needs, details, .. }) => {
             claim.needs = needs;
             (gate.admit(&claim).await?, details)
         }
@@ -64,6 +65,13 @@ pub(super) async fn admit(gate: Arc<Gate>, request: Request<Body>) -> Result<(Ca
         }
     };
     let open = gate.watch(claim, &admitted);
+    if let Some(account) = admitted.account.as_ref().filter(|_| opens_named_producer) {
+        tokio::select! {
+            biased;
+            failure = open.ended() => return Err(failure.into()),
+            () = gate.pace_named_producer(account) => {}
+        }
+    }
     let turn = match admitted.account.as_ref().filter(|_| method.is_admin()) {
         None => None,
         Some(account) => tokio::select! {

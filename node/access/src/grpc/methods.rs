@@ -91,7 +91,7 @@ fn add_messaging(table: &mut Table) {
         Read v1::LookupTopicRequest => |r| see(topic(&r.topic)),
     }
     service! { table, "v1.PublishService",
-        Write v1::OpenProducerRequest => |r| produce(topic(&r.topic)),
+        Write v1::OpenProducerRequest => operation::open_producer,
         Write partial::PublishRequest => |r| produce(topic(&r.topic)),
         Stream v1::PublishStreamRequest => operation::publish_stream,
     }

@@ -27,6 +27,8 @@ pub(super) struct Operation {
     pub(super) needs: Vec<Need>,
     /// The fields of the request that its audit event records.
     pub(super) details: BTreeMap<&'static str, String>,
+    /// Whether it opens a named producer, which writes to the control log.
+    pub(super) opens_named_producer: bool,
 }
 
 /// The operation of a request, or the failure for one that names no valid resource.
@@ -123,6 +125,10 @@ pub(super) fn subscription(topic: &str, name: &str) -> Result<Resource, Failure>
 
 pub(super) fn resource(text: &str) -> Result<Resource, Failure> {
     Ok(text.parse::<Resource>()?)
+}
+
+pub(super) fn open_producer(request: v1::OpenProducerRequest) -> Inspected {
+    Ok(Operation { opens_named_producer: !request.name.is_empty(), ..produce(topic(&request.topic))? })
 }
 
 pub(super) fn publish_stream(request: v1::PublishStreamRequest) -> Inspected {

@@ -101,6 +101,17 @@ fn dead_letter_topic_needs_produce_and_is_not_relative_to_the_source() {
 }
 
 #[test]
+fn only_a_named_producer_is_paced() {
+    let method = "v1.PublishService/OpenProducer";
+    for (name, is_paced) in [("", false), ("till", true)] {
+        let request =
+            v1::OpenProducerRequest { topic: "a/b/t".into(), name: name.into(), ..Default::default() };
+        assert_eq!(needs(method, &request), ["produce a/b/t"]);
+        assert_eq!(inspect(method, request.encode_to_vec()).expect("valid").opens_named_producer, is_paced);
+    }
+}
+
+#[test]
 fn token_is_created_by_an_administrator_of_its_owner() {
     for (principal, expected) in [("acme/alice", "administer acme"), ("root", "administer *")] {
         let request = admin::CreateTokenRequest { principal: principal.into(), lifetime_ms: None };

@@ -9,6 +9,7 @@ mod isolation;
 mod limits;
 mod matrix;
 mod matrix_rows;
+mod pacing;
 mod rates;
 mod refusals;
 mod requests;
