@@ -1,6 +1,7 @@
 //! Tests that run meters, reporters and a coordinator together, without a cluster.
 
 mod coordinator;
+mod limits;
 mod meters;
 mod model;
 

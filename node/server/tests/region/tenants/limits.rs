@@ -1,11 +1,13 @@
 //! Quotas that refuse requests, and the management of quotas, in a region without authentication.
 
 use meridian_proto::admin as pb;
-use meridian_proto::v1::{ErrorReason, Failure};
+use meridian_proto::v1::publish_stream_response::Response;
+use meridian_proto::v1::{ErrorReason, Failure, PublishStreamResponse};
 
 use super::connection::Connection;
 use super::requests::{
-    create_namespace, create_subscription, create_tenant, create_topic, get_quotas, publish, read, set_quota,
+    create_namespace, create_subscription, create_tenant, create_topic, get_quotas, publish, publish_stream,
+    read, set_quota, stream_batch,
 };
 use crate::cluster::Region;
 use crate::producer::{Sender, channel};
@@ -206,4 +208,25 @@ async fn producer_and_connection_quotas_count_across_nodes() {
         second.call::<(), _>(publish(topic, 8)).await.ok()
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn producer_with_a_new_id_is_not_locked_out_by_its_own_stream() {
+    let region = Region::start().await;
+    let connection = connect(&region, 1);
+    connection.tenant("acme", &["orders"]).await;
+    set_everywhere(&region, "acme", "producers", 1).await;
+    let mut stream =
+        connection.open::<PublishStreamResponse, _>(publish_stream(TOPIC)).await.expect("a stream");
+    let mut correlation = 0;
+    for what in ["the first id publishes", "the second id gets the slot of the first"] {
+        let mut sender = Sender::open(&region.address(1), TOPIC, "").await.expect("a producer");
+        let batch = sender.batch(1, 8);
+        until(what, async || {
+            correlation += 1;
+            stream.send(stream_batch(correlation, batch.clone(), sender.opened_at_ms));
+            matches!(stream.next().await.response, Some(Response::Ack(_))).then_some(())
+        })
+        .await;
+    }
 }
