@@ -49,7 +49,7 @@ fn linked(own: &Region, other: &Region) -> ControlMachine {
 
 #[test]
 fn fixed_share_of_a_global_limit_is_divided_once_its_tenant_replicates() {
-    let regions: [Region; 2] = ["eu", "us"].map(|name| name.parse().unwrap());
+    let regions = ["eu", "us"].map(|name| Region::parse(name).unwrap());
     let mut machine = linked(&regions[0], &regions[1]);
     let resource = "default".parse().unwrap();
     let changes = vec![
