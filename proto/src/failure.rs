@@ -68,8 +68,8 @@ impl Failure {
     /// Creates the `QUOTA_EXCEEDED` failure for a quota with this limit.
     pub fn quota_exceeded(key: &QuotaKey, limit: u64) -> Self {
         let unit = if key.kind.is_bytes() { " bytes" } else { "" };
-        let failure =
-            Self::new(ErrorReason::QuotaExceeded, format!("{key} is used up: the limit is {limit}{unit}"));
+        let why = format!("{key} would be exceeded: the limit is {limit}{unit}");
+        let failure = Self::new(ErrorReason::QuotaExceeded, why);
         failure.with("quota", key.kind).with("resource", &key.resource).with("limit", limit)
     }
 

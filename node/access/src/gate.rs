@@ -141,9 +141,9 @@ impl Gate {
             (None, Some((name, peer))) => {
                 Ok(Credential::Certificate { name: name.to_owned(), names: peer.names().to_vec() })
             }
-            (None, None) => {
-                Err(unauthenticated("the call has no `authorization` header and no client certificate"))
-            }
+            (None, None) => Err(unauthenticated(
+                "the call has no `authorization` header, and no certificate that identifies a client",
+            )),
         };
         credential.inspect_err(|failure| self.record_refusal(method, failure))
     }

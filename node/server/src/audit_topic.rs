@@ -83,11 +83,12 @@ impl AuditPublisher {
             let events = self.gate.audit().take().await;
             let (mut pause, mut has_warned) = (RETRY_AFTER_MIN, false);
             while let Err(failure) = self.store(&events).await {
-                self.gate.audit().count_publish_failure();
-                // Failures are normal while a cluster forms or elects leaders, so only one that lasts is logged.
-                if pause == RETRY_AFTER_MAX && !has_warned {
-                    tracing::warn!(topic = %self.topic, why = %failure.message, "cannot publish audit events");
-                    has_warned = true;
+                // Failures are normal while a cluster forms or elects leaders, so only one that lasts is reported.
+                if pause == RETRY_AFTER_MAX {
+                    self.gate.audit().count_publish_failure();
+                    if !std::mem::replace(&mut has_warned, true) {
+                        tracing::warn!(topic = %self.topic, why = %failure.message, "cannot publish audit events");
+                    }
                 }
                 tokio::time::sleep(pause).await;
                 pause = (2 * pause).min(RETRY_AFTER_MAX);

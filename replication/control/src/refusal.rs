@@ -75,7 +75,7 @@ pub enum ControlRefusal {
         home: Region,
     },
     /// The change would exceed a quota.
-    #[error("{key} is used up: the limit is {limit}")]
+    #[error("{key} would be exceeded: the limit is {limit}")]
     Quota {
         /// The quota.
         key: QuotaKey,

@@ -73,6 +73,7 @@ impl LimitArgs {
 fn limit(kind: QuotaKind) -> impl Fn(&str) -> Result<u64, String> + Clone + Send + Sync + 'static {
     move |text: &str| {
         let range = kind.range();
+        let text = text.strip_suffix("/s").filter(|_| kind.is_rate()).unwrap_or(text);
         let limit = match text.parse::<u64>() {
             Ok(limit) => Some(limit),
             Err(_) if kind.is_bytes() && text.starts_with(|c: char| c.is_ascii_digit()) => {
@@ -113,6 +114,8 @@ mod tests {
             assert_eq!(parse(*kind, "7"), Ok(vec![(*kind, 7)]));
         }
         assert_eq!(parse(QuotaKind::PublishBytes, "1MB"), Ok(vec![(QuotaKind::PublishBytes, 1_000_000)]));
+        assert_eq!(parse(QuotaKind::DeliverBytes, "1MB/s"), Ok(vec![(QuotaKind::DeliverBytes, 1_000_000)]));
+        assert!(parse(QuotaKind::Storage, "1MB/s").is_err());
         assert_eq!(parse(QuotaKind::Storage, "0"), Ok(vec![(QuotaKind::Storage, 0)]));
     }
 

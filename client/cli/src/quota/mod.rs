@@ -5,7 +5,7 @@ mod limits;
 use bytesize::ByteSize;
 use clap::{Args, Subcommand, ValueEnum};
 use meridian_sdk::admin::QuotaInfo;
-use meridian_sdk::{Admin, Client, Error, QuotaChanges, QuotaKind};
+use meridian_sdk::{Admin, Client, Error, QuotaChanges, QuotaKind, QuotaScope, Reason};
 use serde_json::{Value, json};
 
 use crate::grant::{CLUSTER, resource};
@@ -39,9 +39,9 @@ pub struct SetArgs {
     target: Target,
     #[command(flatten)]
     limits: LimitArgs,
-    /// Where the rates apply
-    #[arg(long, value_enum, default_value_t = ScopeArg::Region)]
-    scope: ScopeArg,
+    /// Where the rates apply [default: a rate's current scope, or else region]
+    #[arg(long, value_enum)]
+    scope: Option<ScopeArg>,
 }
 
 /// The resource that has the quotas.
@@ -79,7 +79,16 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let admin = client.admin();
     let (human, json) = match command {
-        QuotaCommand::Set(args) => set(&args, &admin).await?,
+        QuotaCommand::Set(args) => {
+            let (result, resource) = (set(&args, &admin).await?, args.target.resource());
+            if is_missing(resource, &admin).await {
+                console.warn(
+                    global.output,
+                    &format!("{resource} does not exist; the quotas apply once it does"),
+                );
+            }
+            result
+        }
         QuotaCommand::Unset { words, defaults } => unset(&words, defaults, &admin).await?,
         QuotaCommand::Show(target) => {
             let quotas = admin.quotas(target.resource()).await?;
@@ -91,24 +100,48 @@ pub(crate) async fn run(
 }
 
 async fn set(args: &SetArgs, admin: &Admin) -> Result<(String, Value), Error> {
-    let (resource, is_global) = (args.target.resource(), args.scope == ScopeArg::Global);
+    let (resource, given) = (args.target.resource(), args.limits.given());
+    let global = match args.scope {
+        Some(ScopeArg::Global) => given.iter().map(|(kind, _)| *kind).collect(),
+        None if given.iter().any(|(kind, _)| kind.is_rate()) => global_rates(resource, admin).await?,
+        Some(ScopeArg::Region) | None => Vec::new(),
+    };
     let (mut changes, mut texts, mut limits) = (QuotaChanges::new(), Vec::new(), json!({}));
-    for (kind, limit) in args.limits.given() {
+    for (kind, limit) in given {
+        let is_global = global.contains(&kind);
         if is_global && !kind.is_rate() {
             let message = format!("only rates can be global; set --{kind} in a separate command");
             return Err(Error::Invalid { field: "--scope", message });
         }
         changes = if is_global { changes.set_global(kind, limit) } else { changes.set(kind, limit) };
-        texts.push(format!("{kind} {}", amount(kind, limit, Some(limit))));
-        limits[kind.name()] = limit.into();
+        let (scope, together) =
+            if is_global { ("global", " in all regions together") } else { ("region", "") };
+        texts.push(format!("{kind} {}{together}", amount(kind, limit, Some(limit))));
+        limits[kind.name()] = json!({ "limit": limit, "scope": scope });
     }
     let control_index = admin.set_quotas(resource, changes).await?;
-    let (scope, together) = if is_global { ("global", " in all regions together") } else { ("region", "") };
-    let human = format!("set the quotas of {}: {}{together}", describe(resource), texts.join(", "));
-    Ok((
-        human,
-        json!({ "resource": resource, "set": limits, "scope": scope, "control_index": control_index }),
-    ))
+    let human = format!("set the quotas of {}: {}", describe(resource), texts.join(", "));
+    Ok((human, json!({ "resource": resource, "set": limits, "control_index": control_index })))
+}
+
+/// The rates of the resource that have a global limit now.
+async fn global_rates(resource: &str, admin: &Admin) -> Result<Vec<QuotaKind>, Error> {
+    let quotas = admin.quotas(resource).await?.into_iter();
+    let global = quotas.filter(|quota| quota.resource == resource && quota.scope == QuotaScope::Global);
+    Ok(global.map(|quota| quota.kind).collect())
+}
+
+/// Whether the resource is a namespace or topic that is known not to exist.
+async fn is_missing(resource: &str, admin: &Admin) -> bool {
+    match resource.split('/').collect::<Vec<_>>()[..] {
+        [tenant, namespace] => {
+            admin.list_namespaces(tenant).await.is_ok_and(|names| names.iter().all(|name| name != namespace))
+        }
+        [_, _, _] => {
+            admin.get_topic(resource).await.is_err_and(|error| error.refusal() == Some(Reason::NotFound))
+        }
+        _ => false,
+    }
 }
 
 async fn unset(words: &[String], defaults: bool, admin: &Admin) -> Result<(String, Value), Error> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use meridian_model::{NodeId, Offset};
 use meridian_proto::admin as wire;
+use meridian_proto::v1::ErrorReason::{PermissionDenied, Unauthenticated};
 
 use super::geo::service;
 use super::{Admin, paged};
@@ -138,7 +139,8 @@ impl GeoStatus {
 
 impl Admin {
     /// Returns the status of all links, by asking each node, at its advertised address, about the partitions that it
-    /// leads. Nodes that do not answer within the operation timeout are listed in [`GeoStatus::silent`].
+    /// leads. Nodes that do not answer within the operation timeout are listed in [`GeoStatus::silent`]. Fails if
+    /// a node refuses the caller.
     pub async fn geo_status(&self) -> Result<GeoStatus, Error> {
         Ok(self.geo_status_with_levels().await?.0)
     }
@@ -148,8 +150,8 @@ impl Admin {
         let cluster = self.get_cluster(false).await?;
         let asked = cluster.nodes.into_iter().map(async |node| {
             let answer = match node.reachable {
-                true => self.geo_status_at(&node.client_address).await.map_err(|error| error.to_string()),
-                false => Err("the node is unreachable".to_owned()),
+                true => self.geo_status_at(&node.client_address).await.map_err(Some),
+                false => Err(None),
             };
             (node.node, answer)
         });
@@ -161,7 +163,11 @@ impl Admin {
                     answer.links.iter().for_each(|link| levels.note(link));
                     status.nodes.insert(node, of_node(answer));
                 }
-                Err(why) => drop(status.silent.insert(node, why)),
+                Err(Some(error)) if matches!(error.refusal(), Some(Unauthenticated | PermissionDenied)) => {
+                    return Err(error);
+                }
+                Err(Some(error)) => drop(status.silent.insert(node, error.to_string())),
+                Err(None) => drop(status.silent.insert(node, "the node is unreachable".to_owned())),
             }
         }
         Ok((status, levels))

@@ -44,6 +44,10 @@ fn of_resource(refused: &Refused) -> Option<String> {
         ErrorReason::PermissionDenied => {
             let action = refused.metadata.get("action").filter(|action| action.parse::<Action>().is_ok())?;
             let principal = refused.metadata.get("principal").map_or("PRINCIPAL", String::as_str);
+            // A tenant's principal cannot get a grant on the cluster.
+            if resource == "*" && principal.starts_with("token:") && principal.contains('/') {
+                return Some("use the token of a cluster administrator, or ask one to do this".into());
+            }
             let resource = if resource == "*" { "--cluster" } else { resource.as_str() };
             Some(format!(
                 "check your grants with `meridian whoami`; an administrator can run \
@@ -53,7 +57,7 @@ fn of_resource(refused: &Refused) -> Option<String> {
         ErrorReason::QuotaExceeded | ErrorReason::Throttled => {
             let quota = refused.metadata.get("quota")?;
             Some(format!(
-                "check the usage with `meridian quota show {resource}`; lower it, or have a cluster administrator \
+                "check the usage with `meridian quota show {resource}`; use less, or have a cluster administrator \
                  run `meridian quota set {resource} --{quota} LIMIT`"
             ))
         }
@@ -65,7 +69,7 @@ fn of_reason(reason: ErrorReason) -> &'static str {
     use ErrorReason::*;
     match reason {
         InvalidArgument => "correct the named field",
-        NotFound => "check the name with `meridian topic list`, or create it first",
+        NotFound => "check the name with its list command, such as `meridian topic list`, or create it first",
         AlreadyExists => "use the existing resource, or choose another name",
         Conflict => "check the resource's current state before trying again",
         Limit => "remove something that counts towards the named limit, or raise the limit",
@@ -89,10 +93,11 @@ fn of_reason(reason: ErrorReason) -> &'static str {
             "consume in that region, or take over with `meridian subscription takeover TOPIC SUBSCRIPTION`"
         }
         Unauthenticated => {
-            "pass a valid token (--auth-token-file, MERIDIAN_TOKEN or `AuthToken`); `meridian token create` makes one"
+            "pass a valid token (--auth-token-file, MERIDIAN_TOKEN or `AuthToken`); an administrator makes one with \
+             `meridian token create`, and the first administrator's is in the nodes' `auth.bootstrap_token_file`"
         }
         PermissionDenied => "check your grants with `meridian whoami`, and ask an administrator for one",
-        QuotaExceeded => "check the usage with `meridian quota show`; lower it, or have the quota raised",
+        QuotaExceeded => "check the usage with `meridian quota show`; use less, or have the quota raised",
         WrongCluster => {
             "check the address; if the cluster was reinstalled, restart the application or recreate the client"
         }

@@ -110,7 +110,8 @@ fn tenant_administrator_grants_and_revokes_narrow_access() {
 fn quotas_refuse_and_slow_a_tenant_and_show_their_usage() {
     let cluster = DevCluster::start();
     let (root, alice) = (&cluster.root, &cluster.tenant_administrator());
-    cluster.fails(alice, "quota set acme --topics 9", 1, "--cluster");
+    cluster.fails(alice, "quota set acme --topics 9", 1, "the token of a cluster administrator");
+    cluster.fails(alice, "geo status", 1, "no administer permission");
     cluster.prints(root, "quota set acme --topics 1 --publish-messages 20 --storage 1GB");
     cluster.fails(alice, "topic create acme/prod/second", 1, "meridian quota show acme");
     let topics = cluster.quota(alice, "acme", "topics");
@@ -142,6 +143,26 @@ fn quotas_refuse_and_slow_a_tenant_and_show_their_usage() {
 }
 
 #[test]
+fn quota_set_keeps_the_scope_and_warns_of_a_missing_resource() {
+    let cluster = DevCluster::start();
+    let root = &cluster.root;
+    cluster.tenant_administrator();
+    for (options, scope) in
+        [("600 --scope global", "global"), ("500 --topics 5", "global"), ("400 --scope region", "region")]
+    {
+        cluster.prints(root, &format!("quota set acme --publish-messages {options}"));
+        assert_eq!(cluster.quota(root, "acme", "publish-messages")["scope"], scope, "{options}");
+    }
+    for (resource, warns) in
+        [("acme/prod", false), (ORDERS, false), ("acme/pord", true), ("acme/prod/x", true)]
+    {
+        let output = cluster.call(root, &format!("quota set {resource} --storage 1MB"));
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stderr).contains("does not exist"), warns, "{output:?}");
+    }
+}
+
+#[test]
 fn invalid_arguments_are_usage_errors_and_change_nothing() {
     let cluster = DevCluster::start();
     let root = &cluster.root;
@@ -167,7 +188,7 @@ fn invalid_arguments_are_usage_errors_and_change_nothing() {
     }
     let error = cluster.fails(root, &format!("token revoke {root}"), 2, "not its secret");
     assert!(!error.contains(root.as_str()));
-    cluster.fails(root, "revoke acme/alice produce acme", 1, "error");
+    cluster.fails(root, "revoke acme/alice produce acme", 1, "does not exist");
     assert_eq!(cluster.json(root, "token list")["tokens"], json!([]));
     assert_eq!(cluster.json(root, "grants")["grants"], json!([]));
     assert_eq!(cluster.quota(root, "acme", "topics")["limit"], Value::Null);
