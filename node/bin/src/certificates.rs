@@ -73,8 +73,7 @@ pub(crate) fn run(args: &CertificatesArgs) -> ExitCode {
 }
 
 fn make(args: &CertificatesArgs) -> Result<(), CertificatesError> {
-    let is_node = |name: &str| name.strip_prefix("node-").is_some_and(|id| id.parse::<u64>().is_ok());
-    if let Some(client) = args.client.iter().find(|name| name.as_str() == "ca" || is_node(name)) {
+    if let Some(client) = args.client.iter().find(|name| collides(args, name)) {
         return Err(CertificatesError::ReservedClient(client.clone()));
     }
     let folder = args.folder.as_path();
@@ -115,6 +114,18 @@ fn make(args: &CertificatesArgs) -> Result<(), CertificatesError> {
     outln!("Clients: meridian --tls-ca {} ...", folder.join("ca.pem").display());
     outln!("Anyone with ca.key can impersonate any node: do not store it on the nodes.");
     Ok(())
+}
+
+/// Whether a client's files would replace those of the CA, of a node of this run, or of a node of an earlier run.
+fn collides(args: &CertificatesArgs, client: &str) -> bool {
+    if client == "ca" || (1..=args.nodes).any(|node| client == format!("node-{node}")) {
+        return true;
+    }
+    let Ok(der) = CertificateDer::from_pem_file(args.folder.join(format!("{client}.pem"))) else {
+        return false;
+    };
+    let Ok(existing) = webpki::EndEntityCert::try_from(&der) else { return false };
+    existing.valid_dns_names().any(is_node_name)
 }
 
 fn validity(args: &CertificatesArgs, params: &mut CertificateParams) {
@@ -193,18 +204,21 @@ fn write(path: &Path, text: &str, secret: bool) -> Result<(), CertificatesError>
 mod tests {
     use super::*;
 
-    /// Generates a client's certificate, and returns its DNS names.
-    fn names_of(client: &str) -> Result<Vec<String>, CertificatesError> {
-        let directory = tempfile::tempdir().expect("a directory");
-        let args = CertificatesArgs {
-            folder: directory.path().into(),
+    fn generate(folder: &Path, nodes: u64, client: &str) -> Result<(), CertificatesError> {
+        make(&CertificatesArgs {
+            folder: folder.into(),
             cluster: "blue".into(),
-            nodes: 1,
+            nodes,
             host: vec!["localhost".into()],
             client: vec![client.into()],
             days: 1,
-        };
-        make(&args)?;
+        })
+    }
+
+    /// Generates a client's certificate, and returns its DNS names.
+    fn names_of(client: &str) -> Result<Vec<String>, CertificatesError> {
+        let directory = tempfile::tempdir().expect("a directory");
+        generate(directory.path(), 1, client)?;
         let der = CertificateDer::from_pem_file(directory.path().join(format!("{client}.pem"))).expect("PEM");
         let parsed = webpki::EndEntityCert::try_from(&der).expect("a certificate");
         Ok(parsed.valid_dns_names().map(str::to_string).collect())
@@ -223,5 +237,18 @@ mod tests {
         for reserved in ["ca", "node-1"] {
             assert!(matches!(names_of(reserved), Err(CertificatesError::ReservedClient(_))), "{reserved}");
         }
+    }
+
+    #[test]
+    fn client_may_be_named_like_a_node_that_has_no_files() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let folder = directory.path();
+        generate(folder, 2, "node-3").expect("there is no node 3");
+        generate(folder, 2, "node-3").expect("the client's certificate is renewed");
+        generate(folder, 2, "node-01").expect("node 1 has other files");
+
+        let key = std::fs::read(folder.join("node-2.key")).expect("a key");
+        assert!(matches!(generate(folder, 1, "node-2"), Err(CertificatesError::ReservedClient(_))));
+        assert_eq!(std::fs::read(folder.join("node-2.key")).expect("a key"), key);
     }
 }
