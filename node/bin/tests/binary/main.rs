@@ -2,6 +2,7 @@
 
 mod admin_listener;
 mod attacks;
+mod auth_telemetry;
 mod bench;
 mod callers;
 mod closed_stdout;

@@ -116,6 +116,16 @@ impl Server {
 
     /// Sends SIGTERM and returns the exit code.
     pub(crate) fn stop(mut self) -> Option<i32> {
+        self.terminate()
+    }
+
+    /// Stops the server and returns all of its output that [`Self::says`] has not consumed.
+    pub(crate) fn stop_and_read_output(mut self) -> Vec<String> {
+        self.terminate();
+        self.lines.iter().collect()
+    }
+
+    fn terminate(&mut self) -> Option<i32> {
         let pid = self.child.id().to_string();
         let told = Command::new("kill").args(["-TERM", &pid]).status().expect("kill runs");
         assert!(told.success());

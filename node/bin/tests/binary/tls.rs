@@ -311,6 +311,10 @@ fn plaintext_beyond_loopback_requires_opting_in() {
         assert!(said.contains(words), "{words}: {said}");
     }
     let server = Server::start(&["serve", "--config", &beyond("plaintext_beyond_loopback = true\n")]);
+    let warning = server.says("AUTHENTICATION IS OFF");
+    for words in ["WARN", "(listen.raft)", "Add an `[auth]` section"] {
+        assert!(warning.contains(words), "{words}: {warning}");
+    }
     server.says("listening");
     assert_eq!(server.stop(), Some(0));
 }

@@ -44,6 +44,16 @@ fn finalize_needs_every_node_and_only_then_changes_the_storage_format() {
     stdout_of(&run_with(&["--server", &cluster.client(1), "publish", "t", "--create"], b"before\n"));
     let status = stdout_of(&cli(&cluster, &["status"]));
     assert!(status.contains("a finalize is due") && status.contains("salted-journal"), "{status}");
+    for line in
+        ["token create default/app", "grant default/app produce default", "quota set default --topics 5"]
+    {
+        let refused = cli(&cluster, &line.split(' ').collect::<Vec<_>>());
+        let said = String::from_utf8_lossy(&refused.stderr);
+        assert_eq!(refused.status.code(), Some(1), "{line}: {refused:?}");
+        assert!(said.contains("needs feature level 2"), "{line}: {said}");
+        assert!(said.contains("run `meridian upgrade finalize`"), "{line}: {said}");
+    }
+    assert_eq!(formats(&cluster), [2, 2, 2], "a refused change leaves every node able to roll back");
 
     assert_eq!(servers.pop().expect("node 3").stop(), Some(0));
     assert_eq!(json(&cluster, &["upgrade", "status"])["finalize_due"], false);

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use meridian_config::{ClientCertificates, TlsConfig};
+use meridian_config::{ClientCertificates, LimitsConfig, TlsConfig};
 use meridian_model::NodeId;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -12,8 +12,9 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{Ca, Fixture, HOST, Leaf, start_of};
 use crate::acceptor::{Peer, TlsPolicy};
+use crate::servers::{admin_acceptor, client_acceptor, geo_acceptor, raft_acceptor};
 use crate::tls::reload::Polled;
-use crate::tls::{ForClients, ForNodes, ForRegions, Tls, VERSIONS, provider};
+use crate::tls::{ForRegions, Tls, VERSIONS, provider};
 
 /// The configuration of a client that trusts `ca` and presents `leaf`.
 fn presenting(ca: &Ca, leaf: Option<&Leaf>) -> Arc<ClientConfig> {
@@ -40,11 +41,19 @@ async fn handshake(listener: &dyn TlsPolicy, client: Arc<ClientConfig>) -> Optio
 
 /// The peer that each of the client, admin, raft and geo listeners sees.
 async fn peers(tls: &Arc<Tls>, client: Arc<ClientConfig>) -> [Option<Peer>; 4] {
+    let (limits, tls) = (LimitsConfig::default(), Some(tls));
+    let acceptors = [
+        client_acceptor(&limits, tls),
+        admin_acceptor(&limits, tls),
+        raft_acceptor(&limits, tls),
+        geo_acceptor(&limits, tls),
+    ];
+    let policies = acceptors.map(|acceptor| acceptor.tls_policy.expect("a TLS policy"));
     [
-        handshake(&ForClients { tls: Arc::clone(tls), admin: false }, Arc::clone(&client)).await,
-        handshake(&ForClients { tls: Arc::clone(tls), admin: true }, Arc::clone(&client)).await,
-        handshake(&ForNodes(Arc::clone(tls)), Arc::clone(&client)).await,
-        handshake(&ForRegions(Arc::clone(tls)), client).await,
+        handshake(&*policies[0], Arc::clone(&client)).await,
+        handshake(&*policies[1], Arc::clone(&client)).await,
+        handshake(&*policies[2], Arc::clone(&client)).await,
+        handshake(&*policies[3], client).await,
     ]
 }
 

@@ -27,16 +27,21 @@ const CLIENT: &[&str] = &["broker.example"];
 /// The number of denied calls in flight. Each waits for its node to confirm the control state.
 const CONCURRENCY: usize = 48;
 
-/// The paths of the methods that the `.proto` files of a package declare.
-fn declared(package: &str) -> BTreeSet<String> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto").join(package.replace('.', "/"));
+/// The paths of the methods that the `.proto` files in and below a directory declare.
+fn declared(directory: &Path) -> BTreeSet<String> {
     let mut paths = BTreeSet::new();
-    for file in std::fs::read_dir(directory).expect("the package's directory") {
-        let text = std::fs::read_to_string(file.expect("a file").path()).expect("text");
-        let mut service = "";
+    for entry in std::fs::read_dir(directory).expect("a directory") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            paths.extend(declared(&path));
+            continue;
+        }
+        let text = std::fs::read_to_string(path).expect("text");
+        let (mut package, mut service) = ("", "");
         for line in text.lines() {
-            let mut words = line.split([' ', '(', '{']).filter(|word| !word.is_empty());
+            let mut words = line.split([' ', '\t', '(', '{', ';']).filter(|word| !word.is_empty());
             match (words.next(), words.next()) {
+                (Some("package"), Some(name)) => package = name,
                 (Some("service"), Some(name)) => service = name,
                 (Some("rpc"), Some(method)) => drop(paths.insert(format!("/{package}.{service}/{method}"))),
                 _ => {}
@@ -62,8 +67,9 @@ fn matrix_has_a_row_for_every_method() {
     let listed: Vec<&str> = rows(String::new()).iter().map(|row| row.path).chain(OPEN).collect();
     let differing: Vec<String> = public.symmetric_difference(&set_of(&listed)).cloned().collect();
     assert_eq!(differing, Vec::<String>::new(), "methods without a row, or rows without a method");
-    assert_eq!(declared("meridian.internal.v1"), set_of(FOR_NODES));
-    assert_eq!(declared("meridian.geo.v1"), set_of(FOR_REGIONS));
+    let all = declared(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto/meridian"));
+    let internal: BTreeSet<String> = all.difference(&public).cloned().collect();
+    assert_eq!(internal, set_of(&[FOR_NODES, FOR_REGIONS].concat()));
 }
 
 /// A region with the resources that the rows name, and a token for each role.

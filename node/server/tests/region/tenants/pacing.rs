@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures::StreamExt;
 use meridian_proto::admin::Action;
 use meridian_proto::v1::{ErrorReason, OpenProducerRequest};
 
@@ -16,9 +17,9 @@ async fn named_producers_beyond_the_burst_wait_for_the_rate() {
     let request =
         OpenProducerRequest { topic: "acme/prod/orders".into(), name: "a/b".into(), ..Default::default() };
     let began = Instant::now();
-    for _ in 0..300 {
-        app.refused(ErrorReason::InvalidArgument, request.clone()).await;
-    }
+    // Concurrent, so that round trips do not add up to the expected time on a loaded machine.
+    let calls = (0..500).map(|_| app.refused(ErrorReason::InvalidArgument, request.clone()));
+    futures::stream::iter(calls).buffer_unordered(32).collect::<Vec<_>>().await;
     // A burst of 100, and then 100 a second.
-    assert!(began.elapsed() >= Duration::from_secs(2), "{:?}", began.elapsed());
+    assert!(began.elapsed() >= Duration::from_secs(4), "{:?}", began.elapsed());
 }
