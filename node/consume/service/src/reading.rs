@@ -17,6 +17,7 @@ use meridian_consume_core::ReadSession;
 use meridian_model::limits::{BATCH_BYTES_MAX, RPC_BYTES_MAX};
 use meridian_proto::v1::ReadResponse;
 use meridian_quota::{Cost, Direction, Meter};
+use tokio::task::JoinSet;
 use tonic::Status;
 
 pub use answers::Answers;
@@ -79,15 +80,22 @@ impl ReadStream {
             // If the wait fails, reading the next page reports the reason.
             let _ = self.reading.session.wait().await;
         }
-        let response = self.page().await;
+        // In a task, because a client that stops reading can leave this future unpolled, and a page that is under way
+        // holds up the readers behind it. Dropping the set aborts the task.
+        let mut task = JoinSet::new();
+        task.spawn(async move { (self.page().await, self) });
+        let (response, mut stream) = match task.join_next().await? {
+            Ok(read) => read,
+            Err(error) => std::panic::resume_unwind(error.try_into_panic().ok()?),
+        };
         let (empty, skipped) = match &response {
             Ok(page) => (page.batches.is_empty() && page.messages.is_empty(), page.skipped.is_some()),
             Err(_) => (true, false),
         };
         // One empty page is sent to tell the reader that it reached the end.
-        self.at_end = empty && !skipped;
-        self.over = response.is_err() || self.reading.answers.left == Some(0);
-        Some((response, self))
+        stream.at_end = empty && !skipped;
+        stream.over = response.is_err() || stream.reading.answers.left == Some(0);
+        Some((response, stream))
     }
 
     async fn page(&mut self) -> Result<ReadResponse, Status> {

@@ -91,7 +91,7 @@ impl Pullers {
         let (answers, answered) = outgoing(read_budget.of(&tenant), QUEUE);
         let credit = (u64::from(messages_max), RESPONSE_BYTES_MAX as u64);
         let mut session = ConsumerSession::new(consumer, credit, answers)?;
-        let reconciler = session.reconciler();
+        let reconciler = session.reconciler(wait);
         tokio::spawn(session.run(ReceiverStream::new(asked)));
         let mut puller = Puller::new((id, node, scope), requests, answered, reconciler);
         let pulled = puller.pull(messages_max as usize, wait).await?;

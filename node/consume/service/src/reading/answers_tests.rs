@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use meridian_api::memory::MemoryLog;
 use meridian_api::{Append, ReadCommitted};
 use meridian_consume_core::ReadSession;
-use meridian_model::limits::RPC_BYTES_MAX;
+use meridian_model::limits::{BATCH_BYTES_MAX, RPC_BYTES_MAX};
 use meridian_model::{BatchBuilder, Codec, GroupId, Message, Start, TopicName, UnixMs};
 use meridian_quota::{Cost, Quotas};
 
@@ -123,4 +123,28 @@ async fn pages_are_cut_to_a_step_of_the_rate_and_skip_nothing() {
         }
         assert_eq!(reading.answers.left, Some(7 - next));
     }
+}
+
+#[tokio::test]
+async fn skipped_offsets_do_not_count_towards_the_limit_under_a_rate() {
+    let log = filled().await;
+    let mut reading = reading(&log, 2 * IN_BATCH, true, Some(5)).await;
+    let page = reading.session.page_within(1).await.expect("reads");
+    let page = Page { skipped: Some((Offset(0), Offset(2 * IN_BATCH))), ..page };
+    reading.answers.from = Offset(0);
+    let step = Cost { bytes: u64::MAX, messages: 2 };
+    let answer = crate::reading::rate::answer_within(&mut reading.answers, page, step).expect("decodes");
+    assert_eq!((answer.messages.len(), reading.answers.left), (2, Some(3)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn reader_that_stops_in_the_middle_of_a_page_holds_up_no_other() {
+    let log = filled().await;
+    let budget = ReadBudget::new(3 * BATCH_BYTES_MAX);
+    let taken = budget.reserve(BATCH_BYTES_MAX).await.expect("there is room");
+    let mut stopped = Box::pin(reading(&log, 0, false, None).await.stream(budget.clone()));
+    assert!(stopped.next().now_or_never().is_none(), "it waits for the budget");
+    drop(taken);
+    let mut other = Box::pin(reading(&log, 0, false, None).await.stream(budget));
+    assert!(!other.next().await.expect("a page").expect("there is room").batches.is_empty());
 }

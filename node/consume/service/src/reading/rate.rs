@@ -25,7 +25,8 @@ pub(super) fn answer_within(answers: &mut Answers, page: Page, step: Cost) -> Re
     // The page is limited in stored bytes. Decoded messages are larger, by the estimate of the first batch.
     let message_bytes = if answers.decode { (first.raw_bytes / first.count).max(1) } else { 1 };
     let messages = step.messages.min(step.bytes / u64::from(message_bytes)).max(1);
-    let (from, left) = (answers.from, answers.left);
+    // Offsets that retention removed do not count towards the call's limit.
+    let (from, left) = (page.skipped.map_or(answers.from, |(_, to)| to.max(answers.from)), answers.left);
     answers.left = Some(left.map_or(messages, |left| left.min(messages)));
     let answer = answers.answer(page);
     answers.left = left.map(|left| left.saturating_sub(answers.from.0.saturating_sub(from.0)));

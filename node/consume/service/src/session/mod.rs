@@ -107,7 +107,9 @@ impl ConsumerSession {
 
     /// Returns the channel through which a pull ends delivery. The messages sent on it stay with the consumer until
     /// they are settled. All other deliveries, including those in flight, are released.
-    pub(super) fn reconciler(&mut self) -> mpsc::Sender<KeptRanges> {
+    pub(super) fn reconciler(&mut self, wait: Duration) -> mpsc::Sender<KeptRanges> {
+        // A message that costs more than the rate yields in one wait would otherwise never be pulled.
+        self.pacer.due_by = Some(Instant::now() + wait / 2);
         let (reconciler, keeps) = mpsc::channel(1);
         (self.keeps, self.unseen) = (keeps, true);
         reconciler

@@ -2,7 +2,7 @@
 //!
 //! A delivery waits until it is paid for. Its lease runs meanwhile, so partitions are granted only a fraction of a
 //! second of the rate, and only after earlier waiters have been served. If a delivery has still used up a quarter of
-//! its lease, it is sent and paid for afterwards, which delays later grants instead.
+//! its lease, or half of a pull's wait, it is sent and paid for afterwards, which delays later grants instead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -91,6 +91,8 @@ pub(super) struct Pacer {
     meters: BTreeMap<TopicName, Meter>,
     payment: Payment,
     grants: Option<JoinHandle<Grants>>,
+    /// When every delivery is due at the latest.
+    pub(super) due_by: Option<Instant>,
 }
 
 /// Polls `wait` once, which queues it at its meters. Unless that completes it, moves it to a task, so that a blocked
@@ -117,7 +119,14 @@ async fn payment(meter: Meter, cost: Cost, is_running: IsRunning) {
 
 impl Pacer {
     pub(super) fn new(quotas: Arc<Quotas>, is_running: IsRunning) -> Self {
-        Self { quotas, is_running, meters: BTreeMap::new(), payment: Payment::NotStarted, grants: None }
+        Self {
+            quotas,
+            is_running,
+            meters: BTreeMap::new(),
+            payment: Payment::NotStarted,
+            grants: None,
+            due_by: None,
+        }
     }
 
     /// Follows the consumer's live sources. Returns the topics that are new, with their meters.
@@ -176,7 +185,8 @@ impl Pacer {
         let Err(task) = start(payment(meter.clone(), charge.cost, Arc::clone(&self.is_running))) else {
             return true;
         };
-        self.payment = Payment::Waiting { task, due_at: charge.due_at };
+        let due_at = self.due_by.map_or(charge.due_at, |due_by| due_by.min(charge.due_at));
+        self.payment = Payment::Waiting { task, due_at };
         false
     }
 

@@ -146,3 +146,18 @@ async fn delivery_quotas_slow_readers_and_consumers() {
         assert!(time >= Duration::from_secs(2), "{case:?} took {time:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pull_gets_a_message_that_costs_more_than_its_wait() {
+    const TOPIC: &str = "acme/prod/orders";
+    let region = Region::start().await;
+    let client = connect(&region, 1);
+    client.tenant("acme", &["orders"]).await;
+    client.run(create_subscription(TOPIC, "billing")).await;
+    client.run(publish(TOPIC, 100 * MESSAGE_BYTES)).await;
+    set_everywhere(&region, TOPIC, "deliver-bytes", MESSAGE_BYTES as u64).await;
+    let message = until("the message is pulled", async || {
+        client.get::<v1::PullResponse, _>(pull(TOPIC, "billing")).await.messages.pop()
+    });
+    assert!(!message.await.ack_id.is_empty());
+}
