@@ -28,6 +28,19 @@ impl PartitionSender {
         if self.attempt_deadline().is_some_and(|deadline| deadline <= now) {
             self.overdue(self.context.shared.config.attempt_timeout);
         }
+        self.expire_deliveries(now);
+    }
+
+    /// Throttling is reported for a whole stream. It must not keep a partition waiting that fails for another reason.
+    fn note_failure(&mut self) {
+        let now = Instant::now();
+        if *self.failing_since.get_or_insert(now) + self.context.settings.delivery_timeout <= now {
+            (self.failing_since, self.throttled_until) = (None, None);
+            self.expire_deliveries(now);
+        }
+    }
+
+    fn expire_deliveries(&mut self, now: Instant) {
         let fenced = self.context.fenced.get().cloned();
         let timeout = self.context.settings.delivery_timeout;
         while let Some(waiters) =
@@ -132,7 +145,12 @@ impl PartitionSender {
             }
             Verdict::TopicGone(error) => self.fail_all(&error),
         }
+        let has_failed =
+            failure.as_ref().is_some_and(|error| error.refusal() != Some(ErrorReason::Throttled));
         self.last_error = failure.or(self.last_error.take());
+        if has_failed {
+            self.note_failure();
+        }
     }
 
     fn again(&mut self, after: Duration, reroute: bool, failure: Option<&Error>) {
@@ -274,7 +292,7 @@ impl PartitionSender {
     }
 
     pub(super) fn resolve_acked(&mut self, outgoing: Outgoing<Waiters>, ack: &PublishAck) {
-        self.last_error = None;
+        (self.last_error, self.failing_since) = (None, None);
         let log = match check_ack(ack, self.partition, outgoing.count) {
             Ok(log) => log,
             Err(error) => {

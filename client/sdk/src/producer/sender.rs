@@ -96,6 +96,8 @@ pub(super) struct PartitionSender {
     pub(super) first_error: Option<Error>,
     /// When the last throttling by a rate quota ended, or is expected to be reported again.
     pub(super) throttled_until: Option<Instant>,
+    /// When the first failure since the last ack came, apart from throttling.
+    pub(super) failing_since: Option<Instant>,
 }
 
 impl PartitionSender {
@@ -130,6 +132,7 @@ impl PartitionSender {
             last_error: None,
             first_error: None,
             throttled_until: None,
+            failing_since: None,
         }
     }
 

@@ -76,6 +76,17 @@ async fn throttled_failure_suspends_the_timeout_only_if_it_names_a_quota() {
 }
 
 #[tokio::test]
+async fn throttled_stream_does_not_suspend_the_timeout_of_a_failing_partition() {
+    let cluster = FakeCluster::with_topic(1).await;
+    let producer = impatient(&cluster).await;
+    let full = Failure::new(Reason::DiskFull, "no room");
+    cluster.tenancy(|tenancy| (tenancy.throttled_at, tenancy.refusal) = (Some(1_000), Some(full)));
+    send(&producer, 0..1).await;
+    let flushed = tokio::time::timeout(60 * TIMEOUT, producer.flush()).await.expect("the delivery times out");
+    assert!(matches!(flushed, Err(Error::Timeout { .. })), "{flushed:?}");
+}
+
+#[tokio::test]
 async fn batches_are_small_under_a_low_byte_rate() {
     let cluster = FakeCluster::with_topic(1).await;
     cluster.tenancy(|tenancy| tenancy.publish_bytes_limit = Some(16_000));

@@ -70,7 +70,7 @@ impl Node {
         self.alive().err().unwrap_or_else(|| Status::unavailable("connection reset"))
     }
 
-    /// Waits while publishing is throttled, and reports that ten times a second.
+    /// Waits while publishing is throttled, and reports that ten times a second. A refusal waits for one report.
     pub(super) async fn throttle(&self, report: impl Fn(PublishThrottled)) {
         let mut delay_ms = 0;
         while let Some(limit) = self.cluster.with(|state| state.tenancy.throttled_at) {
@@ -83,6 +83,9 @@ impl Node {
             self.cluster.tenancy(|tenancy| tenancy.reports += 1);
             tokio::time::sleep(Duration::from_millis(100)).await;
             delay_ms += 100;
+            if self.cluster.with(|state| state.tenancy.refusal.is_some()) {
+                return;
+            }
         }
     }
 }
