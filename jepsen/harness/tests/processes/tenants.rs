@@ -133,8 +133,10 @@ async fn shares_and_latency_beside_a_flood_are_reported() -> Result<()> {
 /// Only a debug build of the server has the planted faults.
 #[cfg(debug_assertions)]
 mod planted {
+    use std::time::Duration;
+
     use anyhow::{Result, ensure};
-    use meridian_checker::AnomalyKind;
+    use meridian_checker::{AnomalyKind, Options, Promise};
 
     async fn expect_found(plant: &'static str, anomaly: AnomalyKind) -> Result<()> {
         let (arena, report) = super::run_under_faults(plant, Some(plant)).await?;
@@ -146,6 +148,16 @@ mod planted {
     #[tokio::test(flavor = "multi_thread")]
     async fn limit_per_node_exceeds_the_quota() -> Result<()> {
         expect_found("limit-per-node", AnomalyKind::QuotaExceeded).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn fifo_scheduler_is_unfair() -> Result<()> {
+        let (arena, tenants) = super::open("fifo-scheduler", Some("fifo-scheduler")).await?;
+        Box::pin(tenants.fairness(Duration::from_secs(8))).await?;
+        let report = super::judge(&arena, &Options::of_tenants(&[Promise::Ten2]))?;
+        ensure!(report.found(AnomalyKind::Unfair) && report.is_fail(), "{report}");
+        arena.finish();
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -12,6 +12,7 @@ mod descriptors;
 mod dev;
 mod geo_listener;
 mod golden;
+mod golden_tenants;
 mod observability;
 mod process;
 mod quick_start;
