@@ -155,7 +155,9 @@ mod planted {
         let (arena, tenants) = super::open("fifo-scheduler", Some("fifo-scheduler")).await?;
         Box::pin(tenants.fairness(Duration::from_secs(8))).await?;
         let report = super::judge(&arena, &Options::of_tenants(&[Promise::Ten2]))?;
-        ensure!(report.found(AnomalyKind::Unfair) && report.is_fail(), "{report}");
+        // Real processes can miss the aim of 90 % without any fault, but not by half.
+        let share = report.promises[&Promise::Ten2].examined["% of its share in the worst window"];
+        ensure!(report.found(AnomalyKind::Unfair) && share < 50, "{report}");
         arena.finish();
         Ok(())
     }

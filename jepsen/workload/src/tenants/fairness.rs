@@ -42,7 +42,8 @@ impl<R: Region> Tenants<R> {
             sleep(lasting).await;
             offers.into_iter().for_each(|offer| offer.ok(Done {}));
         };
-        let floods = vec![self.load(&heavy, Duration::ZERO), self.load(&plain, Duration::ZERO)];
+        // The tenant of lower weight has more streams, so serving in order of arrival reverses the shares.
+        let floods = [&heavy, &plain, &plain, &plain].map(|tenant| self.load(tenant, Duration::ZERO)).into();
         let script = async {
             sleep(WARM_UP).await;
             let offer = self.offer(&light, Load::Light);
