@@ -55,15 +55,15 @@ struct Limit {
 /// Follows the share that this region's nodes may be using, which lags behind a decrease.
 struct Usage {
     held: Share,
-    /// When `held` was first seen.
+    /// When `held` last fell.
     since: Instant,
     in_use: Share,
 }
 
 impl Usage {
     fn observe(&mut self, held: Share, now: Instant) {
-        if held != self.held {
-            (self.held, self.since) = (held, now);
+        if held < std::mem::replace(&mut self.held, held) {
+            self.since = now;
         }
         if held > self.in_use || now >= self.since + SETTLE_TIME {
             self.in_use = held;

@@ -57,34 +57,60 @@ fn assert_follows_demand(world: &World) {
     assert!(served >= demands.iter().sum::<u32>().min(WHOLE) / 10 * 9, "{context}");
 }
 
+/// Runs events under faults, each in a region and followed by some seconds, and then heals everything.
+fn converges(seed: u64, schedule: Vec<(usize, Event, u32)>) {
+    let mut world = World::new();
+    world.faults = Some(seed);
+    for (at, event, seconds) in schedule {
+        match event {
+            Event::Demand(demand) => world.clusters[at].demand = Share(demand),
+            Event::Cut(is_cut_off) => world.clusters[at].is_cut_off = is_cut_off,
+            Event::LeaderChange => world.change_leader(at),
+            // Refused unless the region is the home.
+            Event::MoveHome(to) => drop(world.apply(at, act_on_home(HomeAction::HandTo(region(to))))),
+            Event::Promote => world.ok(at, act_on_home(HomeAction::Promote)),
+        }
+        world.run(seconds);
+    }
+    world.faults = None;
+    world.clusters.iter_mut().for_each(|cluster| cluster.is_cut_off = false);
+    world.run(2 * SETTLED);
+    assert!(world.peak <= WHOLE, "the regions could use {} millionths", world.peak);
+    assert_follows_demand(&world);
+    let entries = world.entries;
+    world.run(10);
+    assert_eq!(world.entries, entries, "a steady state writes nothing");
+}
+
 proptest! {
     #[test]
     fn shares_stay_within_the_limit_and_converge(
         seed in any::<u64>(),
         schedule in prop::collection::vec((0..3_usize, event(), 0..12_u32), 1..30),
     ) {
-        let mut world = World::new();
-        world.faults = Some(seed);
-        for (at, event, seconds) in schedule {
-            match event {
-                Event::Demand(demand) => world.clusters[at].demand = Share(demand),
-                Event::Cut(is_cut_off) => world.clusters[at].is_cut_off = is_cut_off,
-                Event::LeaderChange => world.change_leader(at),
-                // Refused unless the region is the home.
-                Event::MoveHome(to) => drop(world.apply(at, act_on_home(HomeAction::HandTo(region(to))))),
-                Event::Promote => world.ok(at, act_on_home(HomeAction::Promote)),
-            }
-            world.run(seconds);
-        }
-        world.faults = None;
-        world.clusters.iter_mut().for_each(|cluster| cluster.is_cut_off = false);
-        world.run(2 * SETTLED);
-        prop_assert!(world.peak <= WHOLE, "the regions could use {} millionths", world.peak);
-        assert_follows_demand(&world);
-        let entries = world.entries;
-        world.run(10);
-        prop_assert_eq!(world.entries, entries, "a steady state writes nothing");
+        converges(seed, schedule);
     }
+}
+
+/// The new home lowers its own share, and is entitled to more again before that has taken effect.
+#[test]
+fn home_regains_its_share_at_once_after_a_brief_decrease() {
+    use Event::{Cut, Demand, LeaderChange, MoveHome};
+    let schedule = vec![
+        (EU, Demand(0), 8),
+        (EU, Demand(0), 6),
+        (EU, Demand(0), 2),
+        (EU, Demand(WHOLE), 4),
+        (EU, Demand(WHOLE), 3),
+        (EU, LeaderChange, 1),
+        (US, Demand(WHOLE), 10),
+        (AP, Demand(WHOLE), 7),
+        (US, Cut(true), 9),
+        (AP, Demand(0), 1),
+        (AP, Demand(WHOLE), 4),
+        (EU, MoveHome(US), 0),
+    ];
+    converges(15_075_466_238_162_792_787, schedule);
 }
 
 #[test]
