@@ -34,8 +34,8 @@ impl Hand {
         Self { scene, queue, name, settler, given, acked: BTreeSet::new(), on_their_way }
     }
 
-    /// A grant of credit for one message. The SDK grants by itself, but never for more messages than its queue has room
-    /// for: the credit for a message was granted after so many before it were taken.
+    /// A grant of credit for one message. The SDK grants by itself, but only a bounded number of messages can be on
+    /// their way: a message was dispatched after the one that many before it was taken.
     pub(super) fn ask(&self) -> Pending<Deliver> {
         let (topic, subscription) = (self.scene.topic.clone(), self.queue.subscription.clone());
         let call = Deliver { topic, subscription, consumer: self.name.clone(), deliveries: None };

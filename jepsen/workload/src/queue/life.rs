@@ -68,6 +68,12 @@ async fn join(
     }
 }
 
+/// The most messages that can be dispatched to a consumer and not taken yet. A node divides the credit among the
+/// partitions that are attached at the time, so the first gets all of it, the second half as much again, and so on.
+fn dispatched_max(credit: u64, partitions: u32) -> u64 {
+    (1..=u64::from(partitions)).map(|attached| credit.div_ceil(attached)).sum()
+}
+
 async fn live(
     scene: &Arc<Scene>,
     queue: &Arc<Queue>,
@@ -78,7 +84,8 @@ async fn live(
     let (least, most) = queue.habits.stay_ms;
     let until = Instant::now() + Duration::from_millis(chance.between(least, most));
     let mut hand = Hand::new(scene.clone(), queue.clone(), name.clone(), consumer.settler());
-    let mut asked: VecDeque<Pending<Deliver>> = (0..queue.credit).map(|_| hand.ask()).collect();
+    let ahead = dispatched_max(queue.credit, scene.partitions);
+    let mut asked: VecDeque<Pending<Deliver>> = (0..ahead).map(|_| hand.ask()).collect();
     let orderly = chance.percent(50);
     let mut draining = None;
     let mut broken = false;
