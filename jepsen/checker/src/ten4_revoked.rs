@@ -50,7 +50,7 @@ pub(crate) fn check(index: &Index<'_>) -> Findings {
                     );
                 }
                 Some(_) => {}
-                None => findings.doubt(format!("{principal} received a message that nobody published")),
+                None => findings.doubt(format!("{principal} received a message that was never published")),
             }
         }
         findings.count("revocations", 1);

@@ -2677,8 +2677,8 @@ pub struct DeliveryEpochs {
     pub seek: u64,
 }
 /// Adds to the consumer's credit, which allows further deliveries. Credit is counted for the whole stream, in both
-/// messages and bytes, and each delivery states its cost in `credit_bytes`. The last message or batch can exceed the
-/// remaining credit.
+/// messages and bytes, and each delivery states its cost in `credit_bytes`. The last response can exceed the
+/// remaining credit by the rest of its messages or batches.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscribeCredit {
     #[prost(uint64, tag = "1")]

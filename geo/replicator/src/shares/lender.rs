@@ -134,7 +134,7 @@ impl Lender {
         }
     }
 
-    /// Lowers the home's own share to its target, and raises shares towards theirs with what nobody may be using.
+    /// Lowers the home's own share to its target, and raises shares towards theirs with the part that is not in use.
     fn lend(&self, state: &mut RegionShare, own_in_use: Share) {
         let lent: u32 = state.loans.values().map(|loan| loan.share.0).sum();
         let mut free = state.capacity.0.saturating_sub(lent + own_in_use.max(state.held).0);

@@ -37,7 +37,7 @@ pub struct Queue {
     pub dead_letters: Option<(u32, String)>,
     /// Where it begins.
     pub start: Place,
-    /// Messages that may be on their way to one consumer.
+    /// The size of a consumer's prefetch queue, in messages.
     pub credit: u64,
     /// The habits of its consumers.
     pub habits: Habits,
